@@ -51,7 +51,8 @@ type Options struct {
 	Disk          journal.Disk  // nil: the real disk
 	// Sensors replaces measured values of the machine's sensors (collection hosts), for simulated machines.
 	Sensors map[string]any
-	// Refused is called when the bus refuses the agent, as it does after the agent was deleted. An error ends Connect. Nil does nothing.
+	// Refused is called when the bus refuses the agent, as it does after the agent was deleted. An error ends Connect. Nil
+	// does nothing.
 	Refused func(ctx context.Context) error
 	// Untrusted is like Refused, for a bus whose certificate the agent does not trust.
 	Untrusted func(ctx context.Context) error
@@ -134,15 +135,23 @@ type Agent struct {
 
 // Open reads the state directory and returns an agent that does nothing until Run.
 func Open(o Options) (*Agent, error) {
-	if o.Identity.Agent == "" || len(o.Identity.Keys.Signing) != ed25519.PublicKeySize || len(o.Key) != ed25519.PrivateKeySize {
+	if o.Identity.Agent == "" || len(o.Identity.Keys.Signing) != ed25519.PublicKeySize ||
+		len(o.Key) != ed25519.PrivateKeySize {
 		return nil, errors.New("the agent's identity is incomplete: enroll it first")
 	}
 	a := &Agent{
-		log: o.Log, identity: o.Identity, access: o.Access, version: o.Version, started: time.Now(),
-		interval: o.CheckInterval, stepTimeout: o.StepTimeout, heartbeat: o.Heartbeat,
-		collections: resource.Set{}, locks: newLocks(),
-		journalErr: make(chan error, 1),
-		wake:       make(chan struct{}, 1),
+		log:         o.Log,
+		identity:    o.Identity,
+		access:      o.Access,
+		version:     o.Version,
+		started:     time.Now(),
+		interval:    o.CheckInterval,
+		stepTimeout: o.StepTimeout,
+		heartbeat:   o.Heartbeat,
+		collections: resource.Set{},
+		locks:       newLocks(),
+		journalErr:  make(chan error, 1),
+		wake:        make(chan struct{}, 1),
 	}
 	a.stateDir = o.State
 	a.proxy = o.Proxy

@@ -20,7 +20,8 @@ type Access struct {
 	Users []string // the accounts of sessions and commands; nil: any
 }
 
-// check returns why the machine refuses a message, a step of an order or the question of a query. It refuses what it does not know.
+// check returns why the machine refuses a message, a step of an order or the question of a query. It refuses what it
+// does not know.
 func (c Access) check(message any) error {
 	switch m := message.(type) {
 	case wire.Receipt, wire.SyncRequest, wire.Contents, wire.Collect, wire.KeyAnswer:
@@ -43,7 +44,8 @@ func (c Access) check(message any) error {
 		if !known {
 			return fmt.Errorf("this agent does not know the verb %q; update it", m.Verb)
 		}
-		if m.Risky != nil || m.Monitor != nil || m.Content != "" || m.Notifies != nil || m.Restart != nil { // these act beside the verb
+		// These act beside the verb.
+		if m.Risky != nil || m.Monitor != nil || m.Content != "" || m.Notifies != nil || m.Restart != nil {
 			p = allow.Changes
 		}
 		if isPatchStep(m) && (m.Collection != patch.Collection || m.Want != nil || m.Handles != "" || m.Successor != "") {
@@ -94,5 +96,6 @@ func (c Access) checkAs(p allow.Permission, account string) error {
 	if err := c.Allow.Check(p); err != nil || c.Users == nil || slices.Contains(c.Users, account) {
 		return err
 	}
-	return fmt.Errorf("the machine allows %s only as %s, not as %.40q: see session-users in /etc/muster-agent/agent.yaml", p, strings.Join(c.Users, ", "), account)
+	return fmt.Errorf("the machine allows %s only as %s, not as %.40q: see session-users in /etc/muster-agent/agent.yaml",
+		p, strings.Join(c.Users, ", "), account)
 }

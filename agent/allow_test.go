@@ -23,7 +23,13 @@ func TestSignedOrdersAndQueriesAreRefusedWithoutPermission(t *testing.T) {
 	s.start()
 	upgrade := wire.Step{Verb: wire.VerbUpgrade, Args: json.RawMessage(`{"digest":"` + strings.Repeat("a", 64) + `"}`)}
 	withContent := wire.Step{Collection: "files", Resource: "/b", Verb: wire.VerbApply, Content: strings.Repeat("b", 64)}
-	for i, step := range []wire.Step{apply("files", "/a", "1"), act("files", "/run", "run"), {Collection: "files", Resource: "/a", Verb: wire.VerbRelease}, upgrade, withContent} {
+	for i, step := range []wire.Step{
+		apply("files", "/a", "1"),
+		act("files", "/run", "run"),
+		{Collection: "files", Resource: "/a", Verb: wire.VerbRelease},
+		upgrade,
+		withContent,
+	} {
 		o := s.order(i+1, step)
 		s.send(o)
 		if r := s.outcome(o.ID)[0]; r.Status != wire.StatusError || !strings.Contains(r.Error, "does not allow changes") {
@@ -31,7 +37,8 @@ func TestSignedOrdersAndQueriesAreRefusedWithoutPermission(t *testing.T) {
 		}
 	}
 	for i, question := range []wire.Question{
-		{Subject: wire.SubjectFile, Name: "/etc/shadow", Limit: 10}, {Subject: wire.SubjectSensor, Collection: "files", Name: "/etc/shadow"}, {Subject: wire.SubjectPreview},
+		{Subject: wire.SubjectFile, Name: "/etc/shadow", Limit: 10},
+		{Subject: wire.SubjectSensor, Collection: "files", Name: "/etc/shadow"}, {Subject: wire.SubjectPreview},
 	} {
 		q, key := s.newQuery(strconv.Itoa(i), question)
 		s.sendQuery(q)

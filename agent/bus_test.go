@@ -23,7 +23,12 @@ func startAgent(t *testing.T, o *agenttest.Orchestrator, c resource.Collection) 
 	dir := t.TempDir()
 	s := openState(t, dir)
 	log := slog.New(slog.DiscardHandler)
-	if err := Enroll(t.Context(), s, EnrollOptions{Log: log, URLs: []string{o.URL}, Token: o.Token, Name: "web1"}); err != nil {
+	if err := Enroll(t.Context(), s, EnrollOptions{
+		Log:   log,
+		URLs:  []string{o.URL},
+		Token: o.Token,
+		Name:  "web1",
+	}); err != nil {
 		t.Fatal(err)
 	}
 	a, err := Open(Options{Log: log, State: dir, Identity: *s.Identity, Key: s.Key, Collections: []resource.Collection{c}})
@@ -42,7 +47,11 @@ func startAgent(t *testing.T, o *agenttest.Orchestrator, c resource.Collection) 
 			t.Errorf("connect: %v", err)
 		}
 	})
-	t.Cleanup(func() { cancel(); wg.Wait(); _ = a.Close() })
+	t.Cleanup(func() {
+		cancel()
+		wg.Wait()
+		_ = a.Close()
+	})
 	return a
 }
 

@@ -8,10 +8,11 @@ import (
 	"github.com/muster-hq/muster/dispatch/wire"
 )
 
-const interruptedText = "interrupted: the agent stopped while this ran, and the change was canceled since; check the machine before you retry it"
+const interruptedText = "interrupted: the agent stopped while this ran, and the change was canceled since; " +
+	"check the machine before you retry it"
 
-// canceled fills in the result of a step of a canceled order that was running when the agent died. It checks the step, but does not
-// repeat it.
+// canceled fills in the result of a step of a canceled order that was running when the agent died. It checks the step,
+// but does not repeat it.
 func canceled(ctx context.Context, call caller, s step, begun *journal.Begun, r *wire.StepResult) {
 	took := false
 	err := error(nil)

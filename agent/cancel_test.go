@@ -31,7 +31,10 @@ func blockActions(c *FakeCollection) (entered chan string, gate chan struct{}) {
 func (s *testAgent) checkCanceled(id string, acts int) {
 	s.t.Helper()
 	var out map[int]wire.StepResult
-	poll.Until(s.t, "all replies", func() bool { out = s.outcome(id); return len(out) == 3 })
+	poll.Until(s.t, "all replies", func() bool {
+		out = s.outcome(id)
+		return len(out) == 3
+	})
 	for n, r := range out {
 		want := wire.StatusOK
 		if n >= acts {
@@ -96,7 +99,10 @@ func TestCancelSurvivesRestart(t *testing.T) {
 	<-entered
 	s.send(cancelOf(o))
 	stopped := make(chan struct{})
-	go func() { defer close(stopped); s.stop() }()
+	go func() {
+		defer close(stopped)
+		s.stop()
+	}()
 	close(gate)
 	<-stopped
 	s.start()

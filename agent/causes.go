@@ -18,7 +18,8 @@ type changeTimes struct {
 	first, last time.Time // of the events since known
 }
 
-// lastActive returns when an earlier run of the agent last wrote its journal. Drift that it had seen by then was reported.
+// lastActive returns when an earlier run of the agent last wrote its journal. Drift that it had seen by then was
+// reported.
 func lastActive(stateDir string) time.Time {
 	info, err := os.Stat(filepath.Join(stateDir, journal.FileName))
 	if err != nil {
@@ -62,5 +63,10 @@ func (w *watch) likelyCause(ctx context.Context, id string) string {
 	w.mu.Lock()
 	t := w.times[id]
 	w.mu.Unlock()
-	return w.a.causes.Find(ctx, cause.Drift{Collection: w.c.Name(), ID: id, Since: cmp.Or(t.known, w.a.lastActive), Event: t.first})
+	return w.a.causes.Find(ctx, cause.Drift{
+		Collection: w.c.Name(),
+		ID:         id,
+		Since:      cmp.Or(t.known, w.a.lastActive),
+		Event:      t.first,
+	})
 }

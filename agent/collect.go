@@ -6,7 +6,8 @@ import (
 	"github.com/muster-hq/muster/dispatch/wire"
 )
 
-// handleCollect passes on the request to execute an inventory command. It is not journaled: the orchestrator repeats it.
+// handleCollect passes on the request to execute an inventory command. It is not journaled: the orchestrator repeats
+// it.
 func (a *Agent) handleCollect(c wire.Collect) {
 	if a.inventory == nil {
 		return

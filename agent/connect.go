@@ -30,8 +30,15 @@ func (a *Agent) Connect(ctx context.Context, dir string, urls []string) error {
 	}
 	user := bus.AgentUser(a.identity.Agent)
 	conn, err := bus.New(bus.Config{
-		URLs: urls, Proxy: a.proxy, TLS: tlsConfig, Log: a.log, Name: "muster-agent " + a.identity.Agent, Refused: a.refused,
-		Untrusted: a.untrusted, Failed: a.link.setFailure, NetDial: a.netDial,
+		URLs:      urls,
+		Proxy:     a.proxy,
+		TLS:       tlsConfig,
+		Log:       a.log,
+		Name:      "muster-agent " + a.identity.Agent,
+		Refused:   a.refused,
+		Untrusted: a.untrusted,
+		Failed:    a.link.setFailure,
+		NetDial:   a.netDial,
 		Login: func(context.Context) (string, string, error) {
 			n, err := a.NextLogin()
 			if err != nil {

@@ -12,13 +12,14 @@ import (
 	"github.com/muster-hq/muster/dispatch/wire"
 )
 
-// ReadContent returns a function that reads files' contents from an agent's state directory, by digest. It is for the collections.
+// ReadContent returns a function that reads files' contents from an agent's state directory, by digest. It is for the
+// collections.
 func ReadContent(state string) func(digest string) ([]byte, error) {
 	return (&contents{dir: filepath.Join(state, contentsDir)}).get
 }
 
-// contents keeps catalogs and the contents of managed files, in one file each that is named by the digest. The files are not synced: one
-// that was damaged by a power failure is requested again.
+// contents keeps catalogs and the contents of managed files, in one file each that is named by the digest. The files
+// are not synced: one that was damaged by a power failure is requested again.
 type contents struct {
 	dir string
 
@@ -68,7 +69,8 @@ func (c *contents) get(digest string) ([]byte, error) {
 	return data, nil
 }
 
-// put stores a content or its next part. Parts that do not continue what has arrived are ignored, since they are requested again.
+// put stores a content or its next part. Parts that do not continue what has arrived are ignored, since they are
+// requested again.
 func (c *contents) put(p wire.Content) error {
 	if err := wire.CheckDigest(p.Digest); err != nil {
 		return err

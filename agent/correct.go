@@ -10,8 +10,8 @@ import (
 	"github.com/muster-hq/muster/dispatch/wire"
 )
 
-// enforce corrects the drift of one application, or waits until there may be an order or something to correct. It runs between
-// orders. It returns false when ctx has ended.
+// enforce corrects the drift of one application, or waits until there may be an order or something to correct. It runs
+// between orders. It returns false when ctx has ended.
 func (a *Agent) enforce(ctx context.Context) bool {
 	groups, wait := a.enforcer.next()
 	if groups != nil {
@@ -99,7 +99,8 @@ func (a *Agent) correct(ctx context.Context, r repair) (settled bool) {
 		}
 		return true
 	}
-	if d, err := (caller{log: a.log, c: w.c, limit: checkTimeout}).check(ctx, r.id, x.Want); err == nil && w.waitsToSettle(r.id, d) {
+	if d, err := (caller{log: a.log, c: w.c, limit: checkTimeout}).check(ctx, r.id, x.Want); err == nil &&
+		w.waitsToSettle(r.id, d) {
 		return false
 	}
 	if r.apply || a.enforcer.restartDue(r) {
@@ -184,7 +185,8 @@ func (a *Agent) addFailedRestart(ctx context.Context, call caller, id string, d 
 	if !failed {
 		return
 	}
-	if done, _ := call.done(ctx, id, resource.Action{Verb: "restart"}, at.UnixNano()); done || d.Observed["running"] == false {
+	if done, _ := call.done(ctx, id, resource.Action{Verb: "restart"}, at.UnixNano()); done ||
+		d.Observed["running"] == false {
 		a.enforcer.forgetFailedRestart(id)
 		return
 	}

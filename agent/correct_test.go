@@ -16,7 +16,8 @@ import (
 	"github.com/muster-hq/muster/dispatch/wire"
 )
 
-// enforcing is an agent that enforces the files /a and /b and the service s, with three attempts and a wait of 10 seconds.
+// enforcing is an agent that enforces the files /a and /b and the service s, with three attempts and a wait of 10
+// seconds.
 type enforcing struct {
 	*testAgent
 	index    uint64
@@ -39,7 +40,8 @@ func withEnforcement(t *testing.T, test func(s *enforcing)) {
 }
 
 func (s *enforcing) reapply(n int) {
-	o := s.order(n, watched(apply("files", "/a", "1")), watched(apply("files", "/b", "1")), watched(apply("services", "s", "1")))
+	o := s.order(n, watched(apply("files", "/a", "1")), watched(apply("files", "/b", "1")),
+		watched(apply("services", "s", "1")))
 	s.send(o)
 	s.receipt(s.sequence(o.ID))
 	s.takeWork()
@@ -57,7 +59,13 @@ func (s *enforcing) policy(edit func(*wire.Rules)) wire.Policy {
 	edit(rules)
 	s.index++
 	return wire.Policy{
-		Agent: s.id.Agent, Epoch: 1, Index: s.index, Issued: time.Now(), Connected: s.heartbeat().Connected, Digest: fmt.Sprint(s.index), Rules: rules,
+		Agent:     s.id.Agent,
+		Epoch:     1,
+		Index:     s.index,
+		Issued:    time.Now(),
+		Connected: s.heartbeat().Connected,
+		Digest:    fmt.Sprint(s.index),
+		Rules:     rules,
 	}
 }
 
@@ -210,7 +218,10 @@ func TestRestartAfterCorrectionSurvivesStopOfAgent(t *testing.T) {
 	t.Parallel()
 	withEnforcement(t, func(s *enforcing) {
 		cancel := s.cancel
-		s.onApply(func(string) error { cancel(); return nil })
+		s.onApply(func(string) error {
+			cancel()
+			return nil
+		})
 		s.files.set("/b", "2")
 		s.expectWork(2*time.Second, "/b=1")
 		s.restart()
@@ -241,7 +252,10 @@ func TestPauseExpiresWithoutConnectionAcrossRestartAndReboot(t *testing.T) {
 		s.deliver(p)
 		s.files.set("/a", "2")
 		s.expectWork(2 * time.Second)
-		if got := s.heartbeat().Policy; got != (wire.PolicyStatus{Digest: p.Digest, PausedUntil: p.Rules.PausedUntil.UnixNano()}) {
+		if got := s.heartbeat().Policy; got != (wire.PolicyStatus{
+			Digest:      p.Digest,
+			PausedUntil: p.Rules.PausedUntil.UnixNano(),
+		}) {
 			s.t.Errorf("the pause is not confirmed: %+v", got)
 		}
 		s.expectAlerts("drifted")
@@ -300,7 +314,10 @@ func TestSuspendedAndSharedResourcesAreLeftAlone(t *testing.T) {
 	withEnforcement(t, func(s *enforcing) {
 		s.deliver(s.policy(func(r *wire.Rules) {
 			r.Applications = append(r.Applications, []wire.RuleGroup{{Collection: "files", Resources: []string{"/a"}}})
-			r.Suspended = []wire.Suspension{{Collection: "files", Resource: "/b", Until: time.Now().Add(time.Minute)}, {Collection: "services", Resource: "s"}}
+			r.Suspended = []wire.Suspension{
+				{Collection: "files", Resource: "/b", Until: time.Now().Add(time.Minute)},
+				{Collection: "services", Resource: "s"},
+			}
 		}))
 		s.files.set("/a", "2")
 		s.files.set("/b", "2")
@@ -325,7 +342,8 @@ func TestCoupledResourceIsNotCorrectedWhileAnExemptOneDiffers(t *testing.T) {
 			s.expectWork(10 * time.Second)
 			s.files.set("/a", "2")
 			s.expectWork(2 * time.Second)
-			s.expectAlerts("drifted", "drifted", "drifted it would also correct /b, which is not enforced: answer that drift first, or reapply")
+			s.expectAlerts("drifted", "drifted",
+				"drifted it would also correct /b, which is not enforced: answer that drift first, or reapply")
 			s.files.set("/b", "1")
 			s.expectWork(15*time.Second, "/a=1")
 		})
@@ -419,7 +437,10 @@ func TestRiskyCorrectionThatStopsTheAgentIsNotRepeated(t *testing.T) {
 	withEnforcement(t, func(s *enforcing) {
 		s.markRisky()
 		cancel := s.cancel
-		s.onApply(func(string) error { cancel(); return nil })
+		s.onApply(func(string) error {
+			cancel()
+			return nil
+		})
 		s.files.set("/b", "2")
 		s.expectWork(time.Minute, "/b=1")
 		s.files.set("/b", "2") // the fake collection cannot undo
@@ -457,7 +478,8 @@ func TestBusTestDoesNotWaitForBackOff(t *testing.T) {
 }
 
 func FuzzPolicy(f *testing.F) {
-	f.Add([]byte(`{"applications":[[{"attempts":1,"wait":-1,"collection":"files","resources":["/a"],"restarts":true}],null]}`))
+	f.Add([]byte(
+		`{"applications":[[{"attempts":1,"wait":-1,"collection":"files","resources":["/a"],"restarts":true}],null]}`))
 	f.Fuzz(func(t *testing.T, data []byte) {
 		var rules wire.Rules
 		if json.Unmarshal(data, &rules) != nil {

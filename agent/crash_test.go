@@ -94,9 +94,16 @@ func (f *fakeFile) Truncate(size int64) error {
 func twentySteps() []wire.Step {
 	var steps []wire.Step
 	for i := range 10 {
-		steps = append(steps, watched(apply("files", fmt.Sprintf("/etc/%d", i), "1")), act("files", fmt.Sprintf("/line/%d", i), "run"))
+		steps = append(steps, watched(apply("files", fmt.Sprintf("/etc/%d", i), "1")),
+			act("files", fmt.Sprintf("/line/%d", i), "run"))
 	}
-	steps[18] = wire.Step{Collection: "services", Resource: "nginx", Verb: wire.VerbApply, Want: []byte(`{"running":true}`), Restart: []int{0, 2, 16}}
+	steps[18] = wire.Step{
+		Collection: "services",
+		Resource:   "nginx",
+		Verb:       wire.VerbApply,
+		Want:       []byte(`{"running":true}`),
+		Restart:    []int{0, 2, 16},
+	}
 	return steps
 }
 
@@ -165,7 +172,8 @@ func killAt(t *testing.T, at int, torn bool) {
 		}
 		n := s.files.actCount("run " + st.Resource)
 		if n > 1 || (n == 0 && out[i].Status == wire.StatusOK) || (n == 1 && out[i].Status == wire.StatusSkipped) {
-			t.Errorf("killed at %d after %d actions: %s ran %d times and was reported as %s", at, actionsBefore, st.Resource, n, out[i].Status)
+			t.Errorf("killed at %d after %d actions: %s ran %d times and was reported as %s",
+				at, actionsBefore, st.Resource, n, out[i].Status)
 		}
 	}
 	if n := s.services.actCount("restart nginx"); cut < 0 && (n < 1 || n > 2) {
@@ -189,12 +197,15 @@ func TestKilledDuringAnAction(t *testing.T) {
 		want wire.Status
 		runs int
 	}{
-		"effect unknown":     {nil, wire.StatusInterrupted, 1},
-		"it took effect":     {func(string, resource.Action, int64) (bool, error) { return true, nil }, wire.StatusOK, 1},
-		"it took no effect":  {func(string, resource.Action, int64) (bool, error) { return false, nil }, wire.StatusOK, 2},
-		"Done fails":         {func(string, resource.Action, int64) (bool, error) { return false, errFake }, wire.StatusInterrupted, 1},
-		"Done panics":        {func(string, resource.Action, int64) (bool, error) { panic("boom") }, wire.StatusInterrupted, 1},
-		"Done gets the time": {func(_ string, _ resource.Action, at int64) (bool, error) { return at > 0, nil }, wire.StatusOK, 1},
+		"effect unknown":    {nil, wire.StatusInterrupted, 1},
+		"it took effect":    {func(string, resource.Action, int64) (bool, error) { return true, nil }, wire.StatusOK, 1},
+		"it took no effect": {func(string, resource.Action, int64) (bool, error) { return false, nil }, wire.StatusOK, 2},
+		"Done fails": {func(string, resource.Action, int64) (bool, error) { return false, errFake },
+			wire.StatusInterrupted, 1},
+		"Done panics": {func(string, resource.Action, int64) (bool, error) { panic("boom") },
+			wire.StatusInterrupted, 1},
+		"Done gets the time": {func(_ string, _ resource.Action, at int64) (bool, error) { return at > 0, nil },
+			wire.StatusOK, 1},
 	} {
 		t.Run(name, func(t *testing.T) {
 			s := newTestAgent(t)
@@ -249,7 +260,13 @@ func TestKilledBetweenFileAndRestart(t *testing.T) {
 		}
 		return nil
 	}
-	service := wire.Step{Collection: "services", Resource: "nginx", Verb: wire.VerbApply, Want: []byte(`{"running":true}`), Restart: []int{0}}
+	service := wire.Step{
+		Collection: "services",
+		Resource:   "nginx",
+		Verb:       wire.VerbApply,
+		Want:       []byte(`{"running":true}`),
+		Restart:    []int{0},
+	}
 	s.send(s.order(1, apply("files", "/a", "1"), service))
 	poll.Until(t, "the kill", func() bool { return journalBroken(s.agent) })
 	s.stop()
@@ -289,7 +306,8 @@ func TestOrderWaitsWhenDiskIsFull(t *testing.T) {
 	}
 	disk.setFull(false)
 	out := s.outcome("order-1")
-	if out[0].Status != wire.StatusOK || out[1].Status != wire.StatusOK || !slices.Equal(s.files.acts, []string{"run /x", "run /y"}) {
+	if out[0].Status != wire.StatusOK || out[1].Status != wire.StatusOK ||
+		!slices.Equal(s.files.acts, []string{"run /x", "run /y"}) {
 		t.Errorf("%+v %v", out, s.files.acts)
 	}
 }
@@ -312,7 +330,10 @@ func TestStopFinishesRunningStep(t *testing.T) {
 	<-begun
 	s.cancel()
 	stopped := make(chan struct{})
-	go func() { s.stop(); close(stopped) }()
+	go func() {
+		s.stop()
+		close(stopped)
+	}()
 	select {
 	case <-stopped:
 		t.Fatal("it stopped in the middle of a step")

@@ -25,7 +25,8 @@ const probeFile = "probe-login"
 // Advice for a failed permission check.
 const (
 	leaderAdvice = "The leader has not prepared this broker, or does not answer. Run: muster cluster status"
-	rightsAdvice = "The broker accepts the login but denies the agent's rights. Check that it asks the nodes for permissions, as docs/how-to/rabbitmq.md describes."
+	rightsAdvice = "The broker accepts the login but denies the agent's rights. " +
+		"Check that it asks the nodes for permissions, as docs/how-to/rabbitmq.md describes."
 )
 
 // DiagnoseOptions configures Diagnose.
@@ -45,7 +46,8 @@ func Diagnose(ctx context.Context, o DiagnoseOptions) ([]bus.Check, error) {
 	d := bus.Diagnosis{Now: o.Now}
 	switch id := o.Identity; {
 	case id == nil && o.Token.ID == "":
-		d.Unknown = "This machine needs a token to trust the bus and to log in. Write that of muster enroll-token create --token-only to a file, and name it with --token-file."
+		d.Unknown = "This machine needs a token to trust the bus and to log in. " +
+			"Write that of muster enroll-token create --token-only to a file, and name it with --token-file."
 	case id == nil:
 		if o.Token.CA != "" {
 			cfg.TLS = (&bus.Pin{Digest: o.Token.CA}).Config()

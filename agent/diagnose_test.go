@@ -38,7 +38,10 @@ func startProxy(t *testing.T, busURL string) string {
 		from, _, _ := w.(http.Hijacker).Hijack()
 		defer from.Close()
 		fmt.Fprint(from, "HTTP/1.1 200 OK\r\n\r\n")
-		go func() { _, _ = io.Copy(to, from); to.Close() }()
+		go func() {
+			_, _ = io.Copy(to, from)
+			to.Close()
+		}()
 		_, _ = io.Copy(from, to)
 	}))
 	t.Cleanup(s.Close)
@@ -136,14 +139,19 @@ func TestDiagnosisNamesTheStageThatFails(t *testing.T) {
 		}, "TLS", "--token-file"},
 		"clock by years": {func(s *setup) { s.Now = clockAhead(-20_000 * time.Hour) }, "TLS", "timedatectl"},
 		"clock by hours": {func(s *setup) { s.Now = clockAhead(450 * time.Minute) }, "login", "the clocks differ by 7h"},
-		"wrong scheme":   {func(s *setup) { s.URLs[0] = strings.Replace(s.o.URL, "amqps", "amqp", 1) }, "login", "5671 with amqps://"},
+		"wrong scheme": {func(s *setup) {
+			s.URLs[0] = strings.Replace(s.o.URL, "amqps", "amqp", 1)
+		}, "login", "5671 with amqps://"},
 		"deleted token": {func(s *setup) {
 			s.Identity = nil
 			s.Token.ID = "other"
 		}, "login", "muster enroll-token create"},
 		"deleted agent": {func(s *setup) { s.policy.unknown.Store(true) }, "login", `muster machine reenroll "web1"`},
 		"no rights":     {func(s *setup) { s.policy.noRights.Store(true) }, "permission", "denies the agent's rights"},
-		"used token":    {func(s *setup) { s.Identity = nil; s.o.RefuseEnrollments("used up") }, "permission", "used up"},
+		"used token": {func(s *setup) {
+			s.Identity = nil
+			s.o.RefuseEnrollments("used up")
+		}, "permission", "used up"},
 	} {
 		t.Run(name, func(t *testing.T) {
 			s := &setup{t: t}
@@ -151,7 +159,8 @@ func TestDiagnosisNamesTheStageThatFails(t *testing.T) {
 			s.proxy = startProxy(t, s.o.URL)
 			_, s.DiagnoseOptions = enrollForDiagnosis(t, s.o, s.o.URL, bus.ProxyNone)
 			c.cause(s)
-			if got := firstFailure(t, s.DiagnoseOptions); got.Name != c.stage || !strings.Contains(got.Detail+got.Advice, c.text) {
+			if got := firstFailure(t, s.DiagnoseOptions); got.Name != c.stage ||
+				!strings.Contains(got.Detail+got.Advice, c.text) {
 				t.Errorf("got %+v, want stage %q with %q", got, c.stage, c.text)
 			}
 			if n := len(s.o.Presence()); n > 0 {
@@ -176,7 +185,10 @@ func TestAgentBehindProxyConnectsAfterDiagnosisWithFastClock(t *testing.T) {
 	}
 	done := make(chan error)
 	go func() { done <- a.Connect(t.Context(), s.Dir, d.URLs) }()
-	t.Cleanup(func() { <-done; a.Close() })
+	t.Cleanup(func() {
+		<-done
+		a.Close()
+	})
 	poll.Until(t, "a heartbeat", func() bool { return len(o.Presence()) > 0 })
 	d.Now = time.Now
 	for range 2 {

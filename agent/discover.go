@@ -23,7 +23,8 @@ const TrustFirstUse = "first-use"
 const trustFile = "trust"
 
 const (
-	// A waiting machine asks after askInterval at first. The pause grows to askGrowth times as much, in steps of a fortieth.
+	// A waiting machine asks after askInterval at first. The pause grows to askGrowth times as much, in steps of a
+	// fortieth.
 	askInterval = 10 * time.Second
 	askGrowth   = 5
 	// askTimeout limits one request with its connection.
@@ -40,7 +41,8 @@ type Discovery struct {
 	Interval time.Duration
 }
 
-// Token returns the token for asking. If trusted is false, the machine has not met its cluster yet. An error says what is invalid.
+// Token returns the token for asking. If trusted is false, the machine has not met its cluster yet. An error says what
+// is invalid.
 func (d Discovery) Token(stateDir string) (token wire.EnrollToken, trusted bool, err error) {
 	token = wire.DiscoveryToken(d.Name)
 	if token.Organization == "" || token.Environment == "" || strings.Contains(token.Environment, "/") {
@@ -50,7 +52,8 @@ func (d Discovery) Token(stateDir string) (token wire.EnrollToken, trusted bool,
 	source := "trust"
 	switch trust {
 	case "":
-		return token, false, errors.New("trust is missing: give the fingerprint that muster environment discovery prints, or " + TrustFirstUse)
+		return token, false, errors.New(
+			"trust is missing: give the fingerprint that muster environment discovery prints, or " + TrustFirstUse)
 	case TrustFirstUse:
 		source = filepath.Join(stateDir, trustFile)
 		data, err := os.ReadFile(source)
@@ -88,11 +91,12 @@ func (e notYetError) Error() string { return "this machine is not on the waiting
 type otherKeyError struct{ keys wire.OrganizationKeys }
 
 func (*otherKeyError) Error() string {
-	return "the organization has another key than this machine trusts: set trust to the fingerprint that muster environment discovery prints"
+	return "the organization has another key than this machine trusts: " +
+		"set trust to the fingerprint that muster environment discovery prints"
 }
 
-// Discover asks to join an environment until the machine is accepted, and stores its identity in s. It is not connected between its
-// requests. o.Token is ignored. It returns an error if d is invalid, if ctx ends, or a *RefusedError.
+// Discover asks to join an environment until the machine is accepted, and stores its identity in s. It is not connected
+// between its requests. o.Token is ignored. It returns an error if d is invalid, if ctx ends, or a *RefusedError.
 func Discover(ctx context.Context, s *State, o EnrollOptions, d Discovery) error {
 	first := askInterval
 	if d.Interval > 0 {
@@ -142,12 +146,14 @@ func (s *State) waitingStatus(name string, err error) string {
 	case errors.Is(err, notYetError("")):
 		return fmt.Sprintf("Waiting to be accepted; run: muster host accept %s", s.code())
 	case bus.IsRefused(err):
-		err = errors.New("the bus refuses the login: discovery is off there, the name is misspelled, or this machine's clock is wrong by hours")
+		err = errors.New("the bus refuses the login: discovery is off there, the name is misspelled, " +
+			"or this machine's clock is wrong by hours")
 	}
 	return fmt.Sprintf("Not accepted in %s with the code %s: %v", name, s.code(), err)
 }
 
-// meet asks the bus for its CA and the organization for its key, and stores both. It returns the token that trusts them.
+// meet asks the bus for its CA and the organization for its key, and stores both. It returns the token that trusts
+// them.
 func (s *State) meet(ctx context.Context, o EnrollOptions, name string) (wire.EnrollToken, error) {
 	var errs []error
 	for _, p := range []*bus.Pin{{}, {Learn: true}} { // a broker with a certificate of the system's CAs, or else a hub

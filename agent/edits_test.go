@@ -37,7 +37,8 @@ import (
 	"github.com/muster-hq/muster/fsm/state"
 )
 
-// editRig is the rules of the orchestrator and an agent with the collections that work in a directory. It carries the orders itself.
+// editRig is the rules of the orchestrator and an agent with the collections that work in a directory. It carries the
+// orders itself.
 type editRig struct {
 	w           *rulestest.Synced
 	root, state string
@@ -66,9 +67,15 @@ func withEditRig(t *testing.T, test func(r *editRig)) {
 		w := &rulestest.Synced{World: rulestest.New(t)}
 		r := &editRig{w: w, root: t.TempDir(), state: t.TempDir(), name: "app", choices: map[string]choice{}}
 		for name, content := range map[string]string{
-			"/etc/passwd": fmt.Sprintf("app:x:%d:%d::/home:/bin/sh\n", os.Getuid(), os.Getgid()), "/etc/hosts": "127.0.0.1 localhost\n",
-			"/etc/found.ini": "[s]\nk=0\n", "/etc/found": "port 0\n", "/etc/found.conf": "old\n", authorized: keyFound + "\n",
-			"/var/x": "", "/var/shop-1.tar": tarOf(t, "1"), "/var/shop-2.tar": tarOf(t, "2"),
+			"/etc/passwd":     fmt.Sprintf("app:x:%d:%d::/home:/bin/sh\n", os.Getuid(), os.Getgid()),
+			"/etc/hosts":      "127.0.0.1 localhost\n",
+			"/etc/found.ini":  "[s]\nk=0\n",
+			"/etc/found":      "port 0\n",
+			"/etc/found.conf": "old\n",
+			authorized:        keyFound + "\n",
+			"/var/x":          "",
+			"/var/shop-1.tar": tarOf(t, "1"),
+			"/var/shop-2.tar": tarOf(t, "2"),
 		} {
 			w.Must(errors.Join(os.MkdirAll(filepath.Dir(r.root+name), 0o755), os.WriteFile(r.root+name, []byte(content), 0o644)))
 		}
@@ -77,7 +84,10 @@ func withEditRig(t *testing.T, test func(r *editRig)) {
 		defer m.Close()
 		editor, err := textfile.NewEditor(m, r.state)
 		w.Must(err)
-		r.collections = append(entries.New(editor), files.New(m, files.Options{Contents: ReadContent(r.state), Validate: editor.Validate}),
+		r.collections = append(entries.New(editor), files.New(m, files.Options{
+			Contents: ReadContent(r.state),
+			Validate: editor.Validate,
+		}),
 			directories.New(m, directories.Options{}), links.New(m), archives.New(m, r.state), git.New(m), commands.New(m))
 		r.start()
 		defer func() { _ = r.agent.Close() }()
@@ -118,7 +128,8 @@ func (r *editRig) request(o operation) bool {
 		r.setting++
 		w.Set(w.At, rulestest.PlainSetting("v", fmt.Sprintf(`"%d"`, r.setting)))
 	case "retry":
-		if failed := agents.ByNumber(state.List[model.Change](w.DB.Local(), model.FailedChangesOf(w.HostID))); len(failed) > 0 {
+		if failed := agents.ByNumber(state.List[model.Change](w.DB.Local(), model.FailedChangesOf(w.HostID))); len(failed) >
+			0 {
 			_ = w.Try(func(tx *state.Tx) error { // there may be nothing left to retry
 				return rulestest.Err(orchestrate.RetryChange(tx, w.Org, w.HostID, failed[len(failed)-1].OrderNum, false))
 			})
@@ -184,7 +195,8 @@ func (r *editRig) describe(entries string) {
 func (r *editRig) makeRepository() string {
 	if r.repository == "" {
 		r.repository = r.w.T.TempDir()
-		cmd := exec.Command("sh", "-ec", "git init -q; echo git >run; git add run; git -c user.name=a -c user.email=a@b commit -qm a")
+		cmd := exec.Command("sh", "-ec",
+			"git init -q; echo git >run; git add run; git -c user.name=a -c user.email=a@b commit -qm a")
 		cmd.Dir = r.repository
 		r.w.Must(cmd.Run())
 	}
@@ -227,9 +239,15 @@ func (r *editRig) work() {
 		fmt.Fprintln(&r.log, c.Description)
 		for i, s := range r.agent.journal.Result(o.ID).StepResults() {
 			outcomes = append(outcomes, agents.StepOutcome{
-				Step: s.Step, OK: s.Status == wire.StatusOK, Undone: s.Status == wire.StatusUndone, Skipped: s.Status == wire.StatusSkipped, Error: s.Error, Changed: s.Changed,
+				Step:    s.Step,
+				OK:      s.Status == wire.StatusOK,
+				Undone:  s.Status == wire.StatusUndone,
+				Skipped: s.Status == wire.StatusSkipped,
+				Error:   s.Error,
+				Changed: s.Changed,
 			})
-			fmt.Fprintf(&r.log, "  %s %s %s: %s %.300q\n", c.Tasks[i].Verb, c.Tasks[i].Collection, c.Tasks[i].Resource, s.Status, s.Error)
+			fmt.Fprintf(&r.log, "  %s %s %s: %s %.300q\n",
+				c.Tasks[i].Verb, c.Tasks[i].Collection, c.Tasks[i].Resource, s.Status, s.Error)
 		}
 		w.Reply("a1", o.ID, outcomes...)
 	}
@@ -310,14 +328,16 @@ func TestResourceThatMadeRoomIsPutBackIfItsSuccessorFails(t *testing.T) {
 func TestRemovalIsOwedUntilItHasSucceeded(t *testing.T) {
 	t.Parallel()
 	expectModel(t, operation{kind: "risky"}, editing("link", 1), editing("link", 3).and("failure", failsLast))
-	expectModel(t, editing("link", 1), editing("link", 3).and("failure", failsFirst), operation{kind: "rename"}, operation{kind: "dismiss"})
+	expectModel(t, editing("link", 1), editing("link", 3).and("failure", failsFirst),
+		operation{kind: "rename"}, operation{kind: "dismiss"})
 	expectModel(t, editing("link", 1), queued(editing("link", 3).and("failure", failsFirst)))
 }
 
 func TestCorrectedDescriptionIsAppliedWithSkippedAndUndoneTasks(t *testing.T) {
 	t.Parallel()
 	expectModel(t, editing("key", 1), editing("key", 2).and("failure", failsFirst), editing("failure", 0))
-	expectModel(t, operation{kind: "risky"}, editing("key", 1), editing("key", 2).and("failure", failsLast), editing("failure", 0))
+	expectModel(t, operation{kind: "risky"}, editing("key", 1),
+		editing("key", 2).and("failure", failsLast), editing("failure", 0))
 }
 
 func TestDeletedEntryDoesNotAuthorizeARevokedKeyAgain(t *testing.T) {
@@ -327,7 +347,8 @@ func TestDeletedEntryDoesNotAuthorizeARevokedKeyAgain(t *testing.T) {
 
 func TestCreatedFileAndSectionGoWithTheirLastEntry(t *testing.T) {
 	t.Parallel()
-	expectModel(t, editing("key", 4), editing("other key", 2), editing("key", 3), editing("other key", 1), editing("key", 0))
+	expectModel(t, editing("key", 4), editing("other key", 2), editing("key", 3),
+		editing("other key", 1), editing("key", 0))
 }
 
 func TestDirectoriesInPlaceOfALinkAreNotLeftBehind(t *testing.T) {

@@ -86,9 +86,16 @@ type enforcer struct {
 	awaiting  time.Time // since when a current policy is awaited; zero once it has arrived
 }
 
-// openEnforcer reads the policy and the attempts. Without a readable policy nothing is corrected until the next one arrives.
+// openEnforcer reads the policy and the attempts. Without a readable policy nothing is corrected until the next one
+// arrives.
 func openEnforcer(a *Agent) *enforcer {
-	e := &enforcer{a: a, pauseChanged: make(chan struct{}, 1), findings: map[string]finding{}, obstacles: map[string]obstacle{}, awaiting: time.Now()}
+	e := &enforcer{
+		a:            a,
+		pauseChanged: make(chan struct{}, 1),
+		findings:     map[string]finding{},
+		obstacles:    map[string]obstacle{},
+		awaiting:     time.Now(),
+	}
 	err := errors.Join(readJSON(a.stateDir, policyFile, &e.policy), readJSON(a.stateDir, correctionsFile, &e.stored))
 	if err != nil {
 		a.log.Error("no drift is corrected until the orchestrator sends the policy again", "error", err)
@@ -159,7 +166,8 @@ func (e *enforcer) found(key string, f finding) {
 		delete(e.findings, key)
 		e.forgetObstacle(key)
 	}
-	if now := time.Now(); now.After(e.notBefore.Add(gatherDelay)) { // a stream of findings must not delay corrections for ever
+	// A stream of findings must not delay corrections for ever.
+	if now := time.Now(); now.After(e.notBefore.Add(gatherDelay)) {
 		e.notBefore = now.Add(gatherDelay)
 	}
 	wakeUp(e.a.wake)
@@ -217,7 +225,8 @@ func (e *enforcer) rearm(key string) {
 	}
 }
 
-// next returns the first application with something to correct. If there is none, it returns when to ask again; 0 is after a wake-up.
+// next returns the first application with something to correct. If there is none, it returns when to ask again; 0 is
+// after a wake-up.
 func (e *enforcer) next() (application []wire.RuleGroup, wait time.Duration) {
 	e.mu.Lock()
 	defer e.mu.Unlock()
@@ -264,8 +273,8 @@ type repair struct {
 
 func (r repair) key() string { return journal.Key(r.collection, r.id) }
 
-// listRepairs returns what is to be done now in an application, in order. A repair has the mark and the restarts of all applications
-// that declare its resource.
+// listRepairs returns what is to be done now in an application, in order. A repair has the mark and the restarts of all
+// applications that declare its resource.
 func (e *enforcer) listRepairs(groups []wire.RuleGroup) []repair {
 	e.mu.Lock()
 	defer e.mu.Unlock()
@@ -306,8 +315,8 @@ func servicesOf(application []wire.RuleGroup) (services []string) {
 	return services
 }
 
-// due returns the repairs of an application without their restarts. What follows a resource in a transitional state waits for it, unless
-// that is a service.
+// due returns the repairs of an application without their restarts. What follows a resource in a transitional state
+// waits for it, unless that is a service.
 func (e *enforcer) due(groups []wire.RuleGroup) (out []repair) {
 	restarts := false
 	notified := map[string]bool{}
@@ -323,7 +332,8 @@ func (e *enforcer) due(groups []wire.RuleGroup) (out []repair) {
 				continue
 			}
 			if g.Action != "" {
-				if (notified[g.Handles] || e.stored.Restarts[g.Handles].Due) && found != foundTransition && !e.suspended(actionOf(g).subject()) {
+				if (notified[g.Handles] || e.stored.Restarts[g.Handles].Due) && found != foundTransition &&
+					!e.suspended(actionOf(g).subject()) {
 					out = append(out, actionOf(g))
 				}
 				continue
@@ -354,8 +364,8 @@ func (e *enforcer) enforces(r repair) bool {
 	return e.rules[r.key()].Attempts > 0 && !e.suspended(r)
 }
 
-// begin stores an attempt and the restarts that it causes, so that both survive a crash. It returns nil if the attempt must not be
-// made. Otherwise the caller passes the outcome to end.
+// begin stores an attempt and the restarts that it causes, so that both survive a crash. It returns nil if the attempt
+// must not be made. Otherwise the caller passes the outcome to end.
 func (e *enforcer) begin(r repair) (end func(changed bool, err error)) {
 	e.mu.Lock()
 	defer e.mu.Unlock()
@@ -369,7 +379,12 @@ func (e *enforcer) begin(r repair) (end func(changed bool, err error)) {
 	}
 	previous := e.stored.Attempts[key]
 	wait := min(e.rules[key].Wait<<min(previous.Count, 16), maxAttemptWait)
-	e.stored.Attempts[key] = attempts{Count: previous.Count + 1, Next: e.a.clock.now().Add(wait), Applied: true, Trial: trial}
+	e.stored.Attempts[key] = attempts{
+		Count:   previous.Count + 1,
+		Next:    e.a.clock.now().Add(wait),
+		Applied: true,
+		Trial:   trial,
+	}
 	before := maps.Clone(e.stored.Restarts)
 	for _, service := range r.restarts {
 		e.stored.Restarts[service] = restart{Due: true, Trial: trial}

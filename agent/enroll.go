@@ -29,7 +29,8 @@ type RefusedError struct {
 // Error implements error.
 func (e *RefusedError) Error() string { return "the enrollment was refused: " + e.Reason }
 
-// maxEnrollFacts is how many bytes of inventory facts an enrollment carries. Larger ones follow when the agent is connected.
+// maxEnrollFacts is how many bytes of inventory facts an enrollment carries. Larger ones follow when the agent is
+// connected.
 const maxEnrollFacts = 16 << 10
 
 // EnrollOptions configures Enroll.
@@ -73,7 +74,13 @@ func Enroll(ctx context.Context, s *State, o EnrollOptions) error {
 
 // enrollConfig returns how a machine that is not enrolled connects.
 func (s *State) enrollConfig(o EnrollOptions, pinned *bus.Pin) bus.Config {
-	cfg := bus.Config{URLs: o.URLs, Proxy: o.Proxy, NetDial: o.NetDial, Log: o.Log, Name: "muster-agent " + s.AgentID() + " (enrolling)"}
+	cfg := bus.Config{
+		URLs:    o.URLs,
+		Proxy:   o.Proxy,
+		NetDial: o.NetDial,
+		Log:     o.Log,
+		Name:    "muster-agent " + s.AgentID() + " (enrolling)",
+	}
 	if pinned.Digest != "" || pinned.Learn {
 		cfg.TLS = pinned.Config()
 	}
@@ -94,9 +101,9 @@ func tokenLogin(token wire.EnrollToken, now func() time.Time) func(context.Conte
 // ErrDeleted is returned by LeaveIfDeleted.
 var ErrDeleted = errors.New("the host of this agent was forgotten")
 
-// LeaveIfDeleted is for Options.Refused. If the agent was deleted, and may enroll again with o.Token, it returns ErrDeleted: close the
-// agent then, and enroll a new one with the same state directory. A token that the agent has used is ignored, so that a host that is
-// forgotten does not return by itself.
+// LeaveIfDeleted is for Options.Refused. If the agent was deleted, and may enroll again with o.Token, it returns
+// ErrDeleted: close the agent then, and enroll a new one with the same state directory. A token that the agent has used
+// is ignored, so that a host that is forgotten does not return by itself.
 func LeaveIfDeleted(ctx context.Context, s *State, o EnrollOptions) error {
 	if o.Token.ID == s.Identity.Token {
 		return nil
@@ -111,8 +118,8 @@ func LeaveIfDeleted(ctx context.Context, s *State, o EnrollOptions) error {
 	return nil
 }
 
-// leaveIfUnknown deletes the identity and returns ErrDeleted if the token's organization does not know the agent, and would enroll
-// the machine. Otherwise it returns why not.
+// leaveIfUnknown deletes the identity and returns ErrDeleted if the token's organization does not know the agent, and
+// would enroll the machine. Otherwise it returns why not.
 func leaveIfUnknown(ctx context.Context, s *State, o EnrollOptions) error {
 	ctx, cancel := context.WithTimeout(ctx, 2*enrollRetry)
 	defer cancel()
@@ -135,7 +142,14 @@ func requestMembership(ctx context.Context, s *State, o EnrollOptions, session *
 		return nil, fmt.Errorf("wait for the response: %w", err)
 	}
 	for {
-		e := wire.Enroll{Name: o.Name, SealingKey: s.sealing.public(), Facts: o.Facts, ReplyTo: queue, At: time.Now().UTC(), Again: o.again}
+		e := wire.Enroll{
+			Name:       o.Name,
+			SealingKey: s.sealing.public(),
+			Facts:      o.Facts,
+			ReplyTo:    queue,
+			At:         time.Now().UTC(),
+			Again:      o.again,
+		}
 		if facts, err := json.Marshal(o.Inventory); err == nil && len(o.Inventory) > 0 && len(facts) <= maxEnrollFacts {
 			e.Inventory = facts
 		}
@@ -143,7 +157,8 @@ func requestMembership(ctx context.Context, s *State, o EnrollOptions, session *
 		if err != nil {
 			return nil, bus.Stop(fmt.Errorf("sign the enrollment: %w", err))
 		}
-		if err := session.Publish(ctx, bus.ExchangeEnroll, bus.KeyEnroll, true, envelope); err != nil && !errors.Is(err, bus.ErrReturned) {
+		if err := session.Publish(ctx, bus.ExchangeEnroll, bus.KeyEnroll, true, envelope); err != nil &&
+			!errors.Is(err, bus.ErrReturned) {
 			return nil, fmt.Errorf("request membership: %w", err)
 		}
 		timer := time.NewTimer(jitter(enrollRetry))
@@ -179,8 +194,8 @@ func isRefusal(err error) bool {
 }
 
 // openEnrollAnswer verifies a response with the key that the token pins, or with its successor. A refusal is a
-// *RefusedError that ends the connection. A machine without a token may get a notYetError or an *otherKeyError. After any other error the
-// response is ignored.
+// *RefusedError that ends the connection. A machine without a token may get a notYetError or an *otherKeyError. After
+// any other error the response is ignored.
 func (s *State) openEnrollAnswer(data []byte, token wire.EnrollToken) (*Identity, error) {
 	kind, err := wire.PeekKind(data)
 	if err != nil {
@@ -216,7 +231,13 @@ func (s *State) openEnrollAnswer(data []byte, token wire.EnrollToken) (*Identity
 		return nil, err
 	}
 	return &Identity{
-		Agent: s.AgentID(), Organization: w.Organization, Environment: w.Environment, Host: w.Host,
-		OrgID: cmp.Or(token.OrgID, w.OrgID), Keys: keys, Epoch: w.Epoch, Token: token.ID,
+		Agent:        s.AgentID(),
+		Organization: w.Organization,
+		Environment:  w.Environment,
+		Host:         w.Host,
+		OrgID:        cmp.Or(token.OrgID, w.OrgID),
+		Keys:         keys,
+		Epoch:        w.Epoch,
+		Token:        token.ID,
 	}, nil
 }

@@ -51,12 +51,28 @@ func TestEnroll(t *testing.T) {
 	o := agenttest.Start(t)
 	dir := filepath.Join(t.TempDir(), "new", "state")
 	s := openState(t, dir)
-	opts := EnrollOptions{Log: slog.New(slog.DiscardHandler), URLs: []string{o.URL}, Token: o.Token, Name: "web1", Facts: Facts("")}
+	opts := EnrollOptions{
+		Log:   slog.New(slog.DiscardHandler),
+		URLs:  []string{o.URL},
+		Token: o.Token,
+		Name:  "web1",
+		Facts: Facts(""),
+	}
 	if err := Enroll(t.Context(), s, opts); err != nil {
 		t.Fatal(err)
 	}
-	want := Identity{Agent: s.AgentID(), Organization: "Acme", Environment: "Test", Host: "web1", OrgID: o.Token.OrgID, Epoch: 1, Token: o.Token.ID, PinnedCA: true,
-		Keys: wire.OrganizationKeys{Signing: o.Token.Key, Sealing: s.Identity.Keys.Sealing}, Bus: []string{o.URL}}
+	want := Identity{
+		Agent:        s.AgentID(),
+		Organization: "Acme",
+		Environment:  "Test",
+		Host:         "web1",
+		OrgID:        o.Token.OrgID,
+		Epoch:        1,
+		Token:        o.Token.ID,
+		PinnedCA:     true,
+		Keys:         wire.OrganizationKeys{Signing: o.Token.Key, Sealing: s.Identity.Keys.Sealing},
+		Bus:          []string{o.URL},
+	}
 	if err := s.Close(); err != nil {
 		t.Fatal(err)
 	}
@@ -85,7 +101,11 @@ func TestEnrollRejectsBusWithoutPinnedCA(t *testing.T) {
 	defer cancel()
 	done := make(chan error, 1)
 	go func() {
-		done <- Enroll(ctx, s, EnrollOptions{Log: slog.New(slog.NewTextHandler(log, nil)), URLs: []string{o.URL}, Token: token})
+		done <- Enroll(ctx, s, EnrollOptions{
+			Log:   slog.New(slog.NewTextHandler(log, nil)),
+			URLs:  []string{o.URL},
+			Token: token,
+		})
 	}()
 	poll.Until(t, "the refusal of the bus", func() bool { return log.has("does not present the CA that the token pins") })
 	cancel()
@@ -194,7 +214,8 @@ func TestFacts(t *testing.T) {
 		t.Fatal(err)
 	}
 	f := Facts(root)
-	if f["os"] != "debian" || f["osVersion"] != "12" || f["hostname"] == "" || f["kernel"] == "" || f["architecture"] == "" {
+	if f["os"] != "debian" || f["osVersion"] != "12" || f["hostname"] == "" ||
+		f["kernel"] == "" || f["architecture"] == "" {
 		t.Errorf("%v", f)
 	}
 }
@@ -216,7 +237,8 @@ func TestLostIdentityMakesNewAgent(t *testing.T) {
 	if reopen() != first {
 		t.Error("an interrupted enrollment continued with other keys")
 	}
-	if err := s.saveIdentity(Identity{Agent: first, Keys: agenttest.OrganizationKeys(fakeKey(1))}, []byte("ca")); err != nil {
+	if err := s.saveIdentity(Identity{Agent: first, Keys: agenttest.OrganizationKeys(fakeKey(1))},
+		[]byte("ca")); err != nil {
 		t.Fatal(err)
 	}
 	for name, text := range map[string]string{"journal": "what was done\n", "contents/files": "x"} {

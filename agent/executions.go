@@ -16,7 +16,10 @@ func newExecutions(a *Agent) *once.Runner {
 		executors[wire.ExecuteCommand] = once.Commands{Programs: programs}
 	}
 	return once.New(once.Options{
-		Log: a.log, Dir: filepath.Join(a.stateDir, "executions"), Executors: executors, Check: a.access.checkExecution,
+		Log:       a.log,
+		Dir:       filepath.Join(a.stateDir, "executions"),
+		Executors: executors,
+		Check:     a.access.checkExecution,
 		SinceBoot: func() time.Duration {
 			_, since := a.clock.boot()
 			return since

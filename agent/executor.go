@@ -25,8 +25,8 @@ const progressInterval = time.Second
 // errStopping ends the work between two steps, or while it waits for a disk or for contents.
 var errStopping = errors.New("the agent is stopping")
 
-// runOrders runs the orders one after the other until ctx ends. It calls holding once the checks of the first order's resources are
-// on hold, or there is nothing to hold.
+// runOrders runs the orders one after the other until ctx ends. It calls holding once the checks of the first order's
+// resources are on hold, or there is nothing to hold.
 func (a *Agent) runOrders(ctx context.Context, holding func()) error {
 	defer holding()
 	if err := a.recoverTrial(ctx); err != nil {
@@ -114,7 +114,8 @@ func (a *Agent) execute(ctx context.Context, p journal.Progress, holding func())
 		}
 		s := ex.steps[i]
 		if r.Changed || r.Status == wire.StatusError {
-			log.Info("a step ended", "step", i, "collection", s.Collection, "resource", s.Resource, "status", r.Status, "changed", r.Changed)
+			log.Info("a step ended", "step", i, "collection", s.Collection, "resource", s.Resource,
+				"status", r.Status, "changed", r.Changed)
 		}
 	}
 	if ex.trial != nil {
@@ -125,7 +126,8 @@ func (a *Agent) execute(ctx context.Context, p journal.Progress, holding func())
 	return ex.finish(ctx)
 }
 
-// load waits until all catalogs and contents of the order are there. It returns without steps if the order is canceled or closed before.
+// load waits until all catalogs and contents of the order are there. It returns without steps if the order is canceled
+// or closed before.
 func (ex *execution) load(ctx context.Context, holding func()) error {
 	a := ex.a
 	wait := resendMin
@@ -223,8 +225,9 @@ func withDigest(want json.RawMessage, digest string) json.RawMessage {
 	return json.RawMessage(field + "}")
 }
 
-// holdChecks suspends the checks of the steps' resources, each until its last step is over: the states between two steps are not drift.
-// release(i) resumes the check of the i-th step's resource, release(-1) all; with check, it is checked at once.
+// holdChecks suspends the checks of the steps' resources, each until its last step is over: the states between two
+// steps are not drift. release(i) resumes the check of the i-th step's resource, release(-1) all; with check, it is
+// checked at once.
 func (a *Agent) holdChecks(steps []step) (release func(i int, check bool)) {
 	held := make([]*watch, len(steps))
 	for i, s := range steps {
@@ -262,7 +265,11 @@ func (ex *execution) recordTime(r wire.StepResult, started time.Time) {
 	ex.mu.Lock()
 	defer ex.mu.Unlock()
 	if (r.Changed || r.Status != wire.StatusOK) && len(ex.times) < wire.MaxStepTimes {
-		ex.times = append(ex.times, wire.StepTime{Step: r.Step, Started: started.UnixMilli(), Ended: ex.a.clock.now().UnixMilli()})
+		ex.times = append(ex.times, wire.StepTime{
+			Step:    r.Step,
+			Started: started.UnixMilli(),
+			Ended:   ex.a.clock.now().UnixMilli(),
+		})
 	}
 }
 
@@ -316,7 +323,10 @@ func (ex *execution) reportProgress(ctx context.Context) (stop func()) {
 			}
 		}
 	})
-	return func() { cancel(); wg.Wait() }
+	return func() {
+		cancel()
+		wg.Wait()
+	}
 }
 
 // finish stores the expectations and journals the result, which the outbox then sends.
@@ -348,8 +358,8 @@ func (ex *execution) finish(ctx context.Context) error {
 	return nil
 }
 
-// runStep runs one step. It journals the outcome unless the step changed nothing: then it can run again after a crash. Steps that patch
-// are always journaled, so that they do not run again after their reboot.
+// runStep runs one step. It journals the outcome unless the step changed nothing: then it can run again after a crash.
+// Steps that patch are always journaled, so that they do not run again after their reboot.
 func (ex *execution) runStep(ctx context.Context, num int) (wire.StepResult, error) {
 	var begun *journal.Begun
 	if ex.begun != nil && ex.begun.Step == num {
@@ -374,7 +384,8 @@ func (ex *execution) runStep(ctx context.Context, num int) (wire.StepResult, err
 		ex.recordTime(r, started)
 	}
 	debt := ex.restartDebt(s, r.Status)
-	if debt == nil && begun == nil && !r.Changed && !isPatchStep(s.Step) && (r.Status == wire.StatusOK || r.Status == wire.StatusSkipped) {
+	if debt == nil && begun == nil && !r.Changed && !isPatchStep(s.Step) &&
+		(r.Status == wire.StatusOK || r.Status == wire.StatusSkipped) {
 		return r, nil
 	}
 	if err := ex.a.retryWrite(ctx, ex.a.ledger.Sync); err != nil {
@@ -440,8 +451,8 @@ func (ex *execution) outcome(ctx context.Context, s step, begun *journal.Begun, 
 	return nil
 }
 
-// restartDebt returns how the step changes the pending restart of its service, or nil. A restart stays pending if this order changed files
-// of the service but the service's step failed or was not reached.
+// restartDebt returns how the step changes the pending restart of its service, or nil. A restart stays pending if this
+// order changed files of the service but the service's step failed or was not reached.
 func (ex *execution) restartDebt(s step, status wire.Status) *journal.RestartDebt {
 	if s.Handles != "" {
 		return ex.a.settleNotification(s, status)
@@ -463,8 +474,8 @@ func (ex *execution) dependencyChanged(s step) bool {
 	return slices.ContainsFunc(s.Restart, func(n int) bool { return ex.changed(s.first + n) })
 }
 
-// updateWatch starts or stops watching the resource of a step. After a failed or skipped apply, the resource is watched as before:
-// a description that the machine never got is not drift.
+// updateWatch starts or stops watching the resource of a step. After a failed or skipped apply, the resource is watched
+// as before: a description that the machine never got is not drift.
 func (a *Agent) updateWatch(ctx context.Context, s step, status wire.Status) error {
 	w := a.watches.get(s.Collection)
 	if w == nil || status == wire.StatusSkipped || s.Fail != "" {
@@ -484,7 +495,13 @@ func (a *Agent) updateWatch(ctx context.Context, s step, status wire.Status) err
 		if len(s.Watch) > 0 {
 			want = s.Watch
 		}
-		if a.store.put(expectation{Collection: s.Collection, Resource: s.Resource, Want: want, Content: s.Content, Origin: s.Origin}) {
+		if a.store.put(expectation{
+			Collection: s.Collection,
+			Resource:   s.Resource,
+			Want:       want,
+			Content:    s.Content,
+			Origin:     s.Origin,
+		}) {
 			w.idsChanged()
 		}
 	}

@@ -28,7 +28,8 @@ func TestStepsRunInOrder(t *testing.T) {
 	if !strings.Contains(string(out[2].Output), "did /run") {
 		t.Errorf("output %s", out[2].Output)
 	}
-	if r := s.publisher.results()[0]; r.Outcomes != "coc" || r.Agent != s.id.Agent || r.At.IsZero() || len(r.Details) != 1 {
+	if r := s.publisher.results()[0]; r.Outcomes != "coc" || r.Agent != s.id.Agent ||
+		r.At.IsZero() || len(r.Details) != 1 {
 		t.Errorf("%+v", r)
 	}
 }
@@ -94,7 +95,12 @@ func testStepTimesOut(t *testing.T) {
 func TestServiceRestartsWhenFileChanged(t *testing.T) {
 	t.Parallel()
 	service := func() wire.Step {
-		st := wire.Step{Collection: "services", Resource: "nginx", Verb: wire.VerbApply, Want: json.RawMessage(`{"running":true}`)}
+		st := wire.Step{
+			Collection: "services",
+			Resource:   "nginx",
+			Verb:       wire.VerbApply,
+			Want:       json.RawMessage(`{"running":true}`),
+		}
 		st.Restart = []int{0, 1}
 		return st
 	}
@@ -140,7 +146,13 @@ func TestRestartStaysDueAfterFailedChange(t *testing.T) {
 	s := newTestAgent(t)
 	s.services.running["nginx"] = true
 	s.start()
-	service := wire.Step{Collection: "services", Resource: "nginx", Verb: wire.VerbApply, Want: json.RawMessage(`{"running":true}`), Restart: []int{0}}
+	service := wire.Step{
+		Collection: "services",
+		Resource:   "nginx",
+		Verb:       wire.VerbApply,
+		Want:       json.RawMessage(`{"running":true}`),
+		Restart:    []int{0},
+	}
 	failing := apply("files", "/b", "1")
 	failing.Fail = "no"
 	s.send(s.order(1, apply("files", "/a", "1"), failing, service))
@@ -257,7 +269,8 @@ func TestRepeatedOrderResendsResult(t *testing.T) {
 	s.stop()
 	s.start()
 	s.send(o)
-	if again := s.outcome("order-1"); s.sequence("order-1") != sequence || string(again[1].Output) != string(out[1].Output) {
+	if again := s.outcome("order-1"); s.sequence("order-1") != sequence ||
+		string(again[1].Output) != string(out[1].Output) {
 		t.Errorf("the result changed: %+v, was %+v", again[1], out[1])
 	}
 	if n != 1 || s.files.actCount("run /x") != 1 {
@@ -265,7 +278,8 @@ func TestRepeatedOrderResendsResult(t *testing.T) {
 	}
 }
 
-// TestMissingContentsAreRequested checks that an order begins once its catalog and files have arrived, in parts and after losses.
+// TestMissingContentsAreRequested checks that an order begins once its catalog and files have arrived, in parts and
+// after losses.
 func TestMissingContentsAreRequested(t *testing.T) {
 	t.Parallel()
 	s := newTestAgent(t)

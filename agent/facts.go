@@ -26,7 +26,8 @@ func Facts(root string) map[string]string {
 		f["osVersion"] = release["VERSION_ID"]
 	}
 	if id, err := readMachineID(root + "/etc/machine-id"); err == nil && id != "" {
-		f["machineId"] = fmt.Sprintf("%.16x", sha256.Sum256([]byte("muster "+id))) // machine-id(5) asks not to expose the id itself
+		// machine-id(5) asks not to expose the id itself
+		f["machineId"] = fmt.Sprintf("%.16x", sha256.Sum256([]byte("muster "+id)))
 	}
 	for name, addr := range addresses(net.Interfaces) {
 		f["ip."+name] = addr

@@ -352,8 +352,11 @@ func newTestAgent(t *testing.T) *testAgent {
 	s.org = fakeKey(1)
 	s.key = fakeKey(2)
 	s.id = Identity{
-		Agent: wire.AgentID(s.key.Public().(ed25519.PublicKey)), Organization: "o", Environment: "e", Host: "h",
-		Keys: agenttest.OrganizationKeys(s.org),
+		Agent:        wire.AgentID(s.key.Public().(ed25519.PublicKey)),
+		Organization: "o",
+		Environment:  "e",
+		Host:         "h",
+		Keys:         agenttest.OrganizationKeys(s.org),
 	}
 	if err := (sealingKeys{Current: s.key.Seed(), Created: time.Now()}).write(s.dir); err != nil {
 		t.Fatal(err)
@@ -377,8 +380,17 @@ func (s *testAgent) start() {
 
 func (s *testAgent) tryStart() error {
 	a, err := Open(Options{
-		State: s.dir, Identity: s.id, Key: s.key, Collections: []resource.Collection{s.files, s.services},
-		Version: "test", Log: s.log, Disk: s.disk, CheckInterval: s.interval, boot: s.boot, Access: s.access, Patcher: s.patcher,
+		State:         s.dir,
+		Identity:      s.id,
+		Key:           s.key,
+		Collections:   []resource.Collection{s.files, s.services},
+		Version:       "test",
+		Log:           s.log,
+		Disk:          s.disk,
+		CheckInterval: s.interval,
+		boot:          s.boot,
+		Access:        s.access,
+		Patcher:       s.patcher,
 	})
 	if err != nil {
 		return err
@@ -414,8 +426,16 @@ func (s *testAgent) order(n int, steps ...wire.Step) wire.Order {
 	now := time.Now()
 	c := wire.WholeContent(data)
 	return wire.Order{
-		ID: fmt.Sprintf("order-%d", n), Agent: s.id.Agent, Epoch: 1, Term: 1, Sequence: uint64(n), Issued: now, Expires: now.Add(time.Hour), ChangeNum: n,
-		Catalogs: []wire.Catalog{{Digest: c.Digest, Steps: len(steps)}}, Contents: []wire.Content{c},
+		ID:        fmt.Sprintf("order-%d", n),
+		Agent:     s.id.Agent,
+		Epoch:     1,
+		Term:      1,
+		Sequence:  uint64(n),
+		Issued:    now,
+		Expires:   now.Add(time.Hour),
+		ChangeNum: n,
+		Catalogs:  []wire.Catalog{{Digest: c.Digest, Steps: len(steps)}},
+		Contents:  []wire.Content{c},
 	}
 }
 

@@ -23,7 +23,8 @@ func (r *editRig) installTemplate(fields string) {
 
 func (r *editRig) uninstallTemplate(purge bool) {
 	r.w.Do(func(tx *state.Tx) error {
-		return orchestrate.UninstallApplication(tx, r.w.Org, r.w.HostID, "two", orchestrate.Trigger{Handlers: true, Purge: purge})
+		return orchestrate.UninstallApplication(tx, r.w.Org, r.w.HostID, "two",
+			orchestrate.Trigger{Handlers: true, Purge: purge})
 	})
 	r.work()
 }
@@ -133,7 +134,12 @@ func TestDryRunRunsOnlyChecksThatTheMachineHas(t *testing.T) {
 		x := r.agent.store.all()[0]
 		predict := func(old, new string) wire.Prediction {
 			want := strings.Replace(string(x.Want), old, new, 1)
-			out, err := r.agent.predict(r.w.T.Context(), []wire.Step{{Collection: x.Collection, Resource: x.Resource, Verb: wire.VerbApply, Want: []byte(want)}})
+			out, err := r.agent.predict(r.w.T.Context(), []wire.Step{{
+				Collection: x.Collection,
+				Resource:   x.Resource,
+				Verb:       wire.VerbApply,
+				Want:       []byte(want),
+			}})
 			r.w.Must(err)
 			return out[0]
 		}

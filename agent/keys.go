@@ -19,7 +19,8 @@ import (
 	"github.com/muster-hq/muster/internal/atomicfile"
 )
 
-// sealingKeyLifetime is how long an agent uses a sealing key. A thief of its disk cannot read recorded messages that are older.
+// sealingKeyLifetime is how long an agent uses a sealing key. A thief of its disk cannot read recorded messages that
+// are older.
 const sealingKeyLifetime = 30 * 24 * time.Hour
 
 // sealingKeys are the keys that decrypt the messages for an agent. They never leave the machine.
@@ -30,7 +31,8 @@ type sealingKeys struct {
 	Created  time.Time `json:"created"`
 }
 
-// readSealingKeys returns the keys in a state directory. If they are missing or damaged, it returns a new key, which heartbeats announce.
+// readSealingKeys returns the keys in a state directory. If they are missing or damaged, it returns a new key, which
+// heartbeats announce.
 func readSealingKeys(dir string) sealingKeys {
 	var k sealingKeys
 	data, err := os.ReadFile(filepath.Join(dir, sealingFile))
@@ -73,10 +75,11 @@ func (k sealingKeys) write(dir string) error {
 	return nil
 }
 
-// keyring seals and opens the messages of an agent, and follows the rotations of both sides. It is safe for concurrent use.
+// keyring seals and opens the messages of an agent, and follows the rotations of both sides. It is safe for concurrent
+// use.
 //
-// Sealing keys and those of the organization are used even if they cannot be stored, so that an agent with a full disk stays reachable.
-// After a restart its heartbeat shows the stored keys, and both sides agree again.
+// Sealing keys and those of the organization are used even if they cannot be stored, so that an agent with a full disk
+// stays reachable. After a restart its heartbeat shows the stored keys, and both sides agree again.
 type keyring struct {
 	log     *slog.Logger
 	dir     string
@@ -100,15 +103,28 @@ func openKeyring(log *slog.Logger, dir string, id Identity, first ed25519.Privat
 	}
 	sealing := readSealingKeys(dir)
 	return &keyring{
-		log: log, dir: dir, changed: make(chan struct{}, 1), identity: id,
-		signing: signing, key: signing.signing(), ca: pinnedDigest(dir, id), sealing: sealing, private: sealing.private(),
+		log:      log,
+		dir:      dir,
+		changed:  make(chan struct{}, 1),
+		identity: id,
+		signing:  signing,
+		key:      signing.signing(),
+		ca:       pinnedDigest(dir, id),
+		sealing:  sealing,
+		private:  sealing.private(),
 	}, nil
 }
 
 func (k *keyring) current() wire.Agent {
 	k.mu.Lock()
 	defer k.mu.Unlock()
-	return wire.Agent{ID: k.identity.Agent, Key: k.key, Chain: k.signing.Chain, SealingKeys: k.private, Organization: k.identity.Keys}
+	return wire.Agent{
+		ID:           k.identity.Agent,
+		Key:          k.key,
+		Chain:        k.signing.Chain,
+		SealingKeys:  k.private,
+		Organization: k.identity.Keys,
+	}
 }
 
 func (k *keyring) seal(kind wire.Kind, body any) ([]byte, error) { return k.current().Seal(kind, body) }
@@ -137,16 +153,20 @@ func (k *keyring) open(envelope []byte, kind wire.Kind, into any) error {
 func (k *keyring) status() wire.KeyStatus {
 	k.mu.Lock()
 	defer k.mu.Unlock()
-	if k.sealing.Previous == nil && time.Since(k.sealing.Created).Abs() >= sealingKeyLifetime { // the clock may have been ahead
+	// The clock may have been ahead.
+	if k.sealing.Previous == nil && time.Since(k.sealing.Created).Abs() >= sealingKeyLifetime {
 		k.use(k.sealing.next(k.sealing.Serial + 1))
 	}
 	return wire.KeyStatus{
-		Organization: k.identity.Keys, Unconfirmed: k.sealing.Previous != nil, CA: k.ca,
-		Sealing: wire.SealingKey{Public: k.private[0].PublicKey().Bytes(), Serial: k.sealing.Serial},
+		Organization: k.identity.Keys,
+		Unconfirmed:  k.sealing.Previous != nil,
+		CA:           k.ca,
+		Sealing:      wire.SealingKey{Public: k.private[0].PublicKey().Bytes(), Serial: k.sealing.Serial},
 	}
 }
 
-// follow handles the orchestrator's response to the keys in a heartbeat. A request that fails is repeated after the next one.
+// follow handles the orchestrator's response to the keys in a heartbeat. A request that fails is repeated after the
+// next one.
 func (k *keyring) follow(answer wire.KeyAnswer) {
 	k.mu.Lock()
 	defer k.mu.Unlock()
@@ -167,8 +187,8 @@ func (k *keyring) follow(answer wire.KeyAnswer) {
 	}
 }
 
-// replaceKeys creates a signing key and a sealing key. The signing key is used only once it is stored, since the orchestrator refuses
-// its predecessor from then on. The caller holds the lock.
+// replaceKeys creates a signing key and a sealing key. The signing key is used only once it is stored, since the
+// orchestrator refuses its predecessor from then on. The caller holds the lock.
 func (k *keyring) replaceKeys() error {
 	public, key, err := ed25519.GenerateKey(rand.Reader)
 	if err != nil {
@@ -195,7 +215,8 @@ func (k *keyring) confirm(recorded wire.SealingKey) {
 		confirmed := k.sealing
 		confirmed.Previous = nil
 		k.use(confirmed)
-	case !same && recorded.Serial >= k.sealing.Serial: // the agent has lost that key, as when its machine returns to a snapshot
+	case !same && recorded.Serial >= k.sealing.Serial:
+		// The agent has lost that key, as when its machine returns to a snapshot.
 		k.use(k.sealing.next(recorded.Serial + 1))
 		wakeUp(k.changed)
 	}

@@ -25,7 +25,8 @@ func (s *testAgent) reopenKeyring() *keyring {
 
 // opens reports whether k opens a message that is encrypted for a key.
 func (s *testAgent) opens(k *keyring, key wire.SealingKey) bool {
-	data, err := agenttest.KeysFor(s.org, s.key.Public().(ed25519.PublicKey), key.Public).Seal(wire.KindReceipt, wire.Receipt{})
+	data, err := agenttest.KeysFor(s.org, s.key.Public().(ed25519.PublicKey),
+		key.Public).Seal(wire.KindReceipt, wire.Receipt{})
 	return err == nil && k.open(data, wire.KindReceipt, &wire.Receipt{}) == nil
 }
 
@@ -44,7 +45,8 @@ func TestSealingKeyIsReplacedAfter30DaysAndKeptUntilConfirmed(t *testing.T) {
 		time.Sleep(2 * sealingKeyLifetime)
 		k = s.reopenKeyring()
 		k.confirm(first) // an old message
-		if now := k.status(); !now.Unconfirmed || now.Sealing.Serial != first.Serial+1 || !s.opens(k, first) || !s.opens(k, second) {
+		if now := k.status(); !now.Unconfirmed || now.Sealing.Serial != first.Serial+1 ||
+			!s.opens(k, first) || !s.opens(k, second) {
 			t.Fatalf("before the confirmation both keys must work: %+v", now)
 		}
 		k.confirm(second)

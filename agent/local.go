@@ -21,8 +21,8 @@ import (
 	"github.com/muster-hq/muster/internal/atomicfile"
 )
 
-// Local runs a catalog that was planned on this machine. It uses the executor and the journal as an order does, but watches nothing. It
-// is not safe for concurrent use.
+// Local runs a catalog that was planned on this machine. It uses the executor and the journal as an order does, but
+// watches nothing. It is not safe for concurrent use.
 type Local struct {
 	a       *Agent
 	dir     string
@@ -44,7 +44,11 @@ type LocalOptions struct {
 // OpenLocal opens or creates the journal.
 func OpenLocal(o LocalOptions) (*Local, error) {
 	a, err := Open(Options{
-		Log: o.Log, State: o.Dir, Collections: o.Collections, StepTimeout: o.StepTimeout, Guard: o.Guard,
+		Log:         o.Log,
+		State:       o.Dir,
+		Collections: o.Collections,
+		StepTimeout: o.StepTimeout,
+		Guard:       o.Guard,
 		// Nothing is signed or verified without a bus.
 		Identity: Identity{Agent: "local", Keys: wire.OrganizationKeys{Signing: make([]byte, ed25519.PublicKeySize)}},
 		Key:      make(ed25519.PrivateKey, ed25519.PrivateKeySize),
@@ -54,7 +58,11 @@ func OpenLocal(o LocalOptions) (*Local, error) {
 	}
 	a.local = true
 	a.risky.Standalone = true
-	return &Local{a: a, dir: o.Dir, managed: sync.OnceValues(func() (map[string]string, error) { return listWatched(o.Enrolled) })}, nil
+	return &Local{
+		a:       a,
+		dir:     o.Dir,
+		managed: sync.OnceValues(func() (map[string]string, error) { return listWatched(o.Enrolled) }),
+	}, nil
 }
 
 // listWatched returns the applications of the resources that the agent of a state directory watches, by journal.Key.
@@ -81,7 +89,8 @@ func (l *Local) WriteFile(name string, data []byte) error {
 	return atomicfile.Write(filepath.Join(l.dir, name), data)
 }
 
-// Recover ends the catalog of a process that died, without running any more of it. It calls report with the result of each step.
+// Recover ends the catalog of a process that died, without running any more of it. It calls report with the result of
+// each step.
 func (l *Local) Recover(ctx context.Context, report func(wire.Step, wire.StepResult) error) error {
 	p, ok := l.a.journal.Next()
 	if !ok {
@@ -92,7 +101,9 @@ func (l *Local) Recover(ctx context.Context, report func(wire.Step, wire.StepRes
 	}
 	steps, err := l.a.readCatalogs(p.Order.Catalogs)
 	if err != nil {
-		return errors.Join(fmt.Errorf("the last run was interrupted, and its steps are lost; check the machine and apply again: %w", err), l.finish(p.Order.ID))
+		return errors.Join(
+			fmt.Errorf("the last run was interrupted, and its steps are lost; check the machine and apply again: %w", err),
+			l.finish(p.Order.ID))
 	}
 	ex := &execution{a: l.a, order: p.Order, begun: p.Begun, steps: steps}
 	for i, s := range steps {
@@ -134,8 +145,8 @@ func (l *Local) Begin(steps []wire.Step) {
 // Pass skips the next step, which has nothing to do.
 func (l *Local) Pass() { l.ex.record(wire.StepResult{Step: len(l.ex.results), Status: wire.StatusOK}) }
 
-// Run runs the next step. It fails the step if the enrolled agent watches its resource, since each would undo the work of the other. An
-// error means that the catalog cannot continue.
+// Run runs the next step. It fails the step if the enrolled agent watches its resource, since each would undo the work
+// of the other. An error means that the catalog cannot continue.
 func (l *Local) Run(ctx context.Context) (wire.StepResult, error) {
 	managed, err := l.managed()
 	if err != nil {
@@ -148,8 +159,10 @@ func (l *Local) Run(ctx context.Context) (wire.StepResult, error) {
 	}
 	s := &l.ex.steps[len(l.ex.results)]
 	if app, ok := managed[journal.Key(s.Collection, s.Resource)]; ok && s.Verb == wire.VerbApply && !l.ex.failed {
-		if d, err := resource.Check(ctx, l.a.collections.Get(s.Collection), s.Resource, s.Want); err != nil || !d.Empty() { // it may be restarted
-			s.Fail = fmt.Sprintf("the orchestrator manages it with application %q: change it there, or uninstall that application", app)
+		// It may be restarted.
+		if d, err := resource.Check(ctx, l.a.collections.Get(s.Collection), s.Resource, s.Want); err != nil || !d.Empty() {
+			s.Fail = fmt.Sprintf(
+				"the orchestrator manages it with application %q: change it there, or uninstall that application", app)
 		}
 	}
 	r, err := l.ex.runStep(ctx, s.num)
@@ -157,14 +170,16 @@ func (l *Local) Run(ctx context.Context) (wire.StepResult, error) {
 	return r, err
 }
 
-// accept journals the catalog as an order. It is delayed until a step runs, so that a catalog with nothing to do writes nothing.
+// accept journals the catalog as an order. It is delayed until a step runs, so that a catalog with nothing to do writes
+// nothing.
 func (l *Local) accept() error {
 	data, err := json.Marshal(l.ex.steps)
 	if err != nil {
 		return fmt.Errorf("encode the catalog: %w", err)
 	}
 	catalog := wire.Catalog{Digest: wire.Digest(data), Steps: len(l.ex.steps)}
-	if err := atomicfile.Write(l.a.contents.path(catalog.Digest), data); err != nil { // synced, since it cannot be requested again
+	// synced, since it cannot be requested again
+	if err := atomicfile.Write(l.a.contents.path(catalog.Digest), data); err != nil {
 		return err
 	}
 	l.ex.order = wire.Order{ID: rand.Text(), Sequence: l.a.journal.Fence().Sequence + 1, Catalogs: []wire.Catalog{catalog}}
@@ -173,8 +188,8 @@ func (l *Local) accept() error {
 	return l.a.journal.Accept(l.ex.order, l.a.clock.lastSeen())
 }
 
-// RecoverRisky undoes the risky change of a process that died, unless its guard has. It returns the report, or "" if there was none. Call
-// it before Recover.
+// RecoverRisky undoes the risky change of a process that died, unless its guard has. It returns the report, or "" if
+// there was none. Call it before Recover.
 func (l *Local) RecoverRisky(ctx context.Context) (report string, err error) {
 	if err := l.a.risky.Recover(ctx, ""); err != nil {
 		return "", err
@@ -183,8 +198,8 @@ func (l *Local) RecoverRisky(ctx context.Context) (report string, err error) {
 	return l.a.risky.Open(next.Order.ID, "", nil).Report, nil
 }
 
-// Confirm undoes a risky change if a step has failed or a check does not pass. It returns the report, or "" if the change stays. Call it
-// before Finish.
+// Confirm undoes a risky change if a step has failed or a check does not pass. It returns the report, or "" if the
+// change stays. Call it before Finish.
 func (l *Local) Confirm(ctx context.Context) (report string, err error) {
 	if l.ex.trial == nil {
 		return "", nil

@@ -39,7 +39,10 @@ func (l *locks) lock(ctx context.Context, key string) (unlock func(), err error)
 	}
 	select {
 	case k.token <- struct{}{}:
-		return func() { <-k.token; leave() }, nil
+		return func() {
+			<-k.token
+			leave()
+		}, nil
 	case <-ctx.Done():
 		leave()
 		return nil, fmt.Errorf("wait for %s: %w", key, ctx.Err())

@@ -40,7 +40,11 @@ func TestLogHasNoOutputOfPrograms(t *testing.T) {
 		s.stop()
 		log, err := os.ReadFile(f.Name())
 		s.must(err)
-		for _, part := range []string{"resource=/run status=error", `resource=/a error="ended with status 3"`, "could not be checked"} {
+		for _, part := range []string{
+			"resource=/run status=error",
+			`resource=/a error="ended with status 3"`,
+			"could not be checked",
+		} {
 			if !strings.Contains(string(log), part) || strings.Contains(string(log), "hunter2") {
 				s.t.Fatalf("the log lacks %q, or has the secret:\n%s", part, log)
 			}

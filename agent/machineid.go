@@ -65,8 +65,9 @@ func (s *State) BindToMachine(root string, token wire.EnrollToken) error {
 }
 
 func (id *Identity) otherMachineAdvice() string {
-	return fmt.Sprintf("If this machine is a copy of %s, give it its own host name and paste the line from: muster enroll-token create. "+
-		"If it replaces %[1]s, paste the line from: %s", id.Host, id.reenrollCommand())
+	return fmt.Sprintf(
+		"If this machine is a copy of %s, give it its own host name and paste the line from: muster enroll-token create. "+
+			"If it replaces %[1]s, paste the line from: %s", id.Host, id.reenrollCommand())
 }
 
 func (id *Identity) reenrollCommand() string {

@@ -26,13 +26,24 @@ func TestKeysAreUsedOnTheirMachineOnly(t *testing.T) {
 		{name: "copy without a token", machine: "b\n", refused: true},
 		{name: "copy without a machine-id", refused: true},
 		{name: "copy with the used token", machine: "b\n", token: o.Token, refused: true},
-		{name: "token of another organization", machine: "b\n", token: wire.EnrollToken{ID: "new", OrgID: "other"}, refused: true},
+		{
+			name:    "token of another organization",
+			machine: "b\n",
+			token:   wire.EnrollToken{ID: "new", OrgID: "other"},
+			refused: true,
+		},
 		{name: "original with a new token", machine: "a", token: wire.EnrollToken{ID: "new", OrgID: o.Token.OrgID}},
-		{name: "copy with a new token", machine: "b\n", token: wire.EnrollToken{ID: "new", OrgID: o.Token.OrgID}, newKeys: true},
+		{
+			name:    "copy with a new token",
+			machine: "b\n",
+			token:   wire.EnrollToken{ID: "new", OrgID: o.Token.OrgID},
+			newKeys: true,
+		},
 		{name: "copy before the enrollment", machine: "c\n", newKeys: true},
 	} {
 		etc := filepath.Join(root, "etc")
-		if err := errors.Join(os.MkdirAll(etc, 0o755), os.WriteFile(filepath.Join(etc, "machine-id"), []byte(c.machine), 0o644)); err != nil {
+		if err := errors.Join(os.MkdirAll(etc, 0o755),
+			os.WriteFile(filepath.Join(etc, "machine-id"), []byte(c.machine), 0o644)); err != nil {
 			t.Fatal(err)
 		}
 		before := s.AgentID()

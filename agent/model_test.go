@@ -26,7 +26,8 @@ const (
 	notChecked = `, "validate": ["false", "%s"]`
 )
 
-// variant is one way to describe a purpose, such as a release of a shop. An edit replaces it by another variant of its slot.
+// variant is one way to describe a purpose, such as a release of a shop. An edit replaces it by another variant of its
+// slot.
 type variant struct {
 	entries string   // of the list "resources"; BREAK stands for broken in the first one
 	tree    []string // or else paths and contents of a tree
@@ -48,12 +49,20 @@ func iniVariant(file, section, key, value string, removes ...string) variant {
 
 func linkVariant(name, target string) variant {
 	attributes := fmt.Sprintf(`"path": %q, "target": %q`, name, target)
-	return variant{entries: entryOf("links", path.Base(name), attributes), adds: []string{name + " -> " + target}, broken: failing}
+	return variant{
+		entries: entryOf("links", path.Base(name), attributes),
+		adds:    []string{name + " -> " + target},
+		broken:  failing,
+	}
 }
 
 func archiveVariant(dir, version string) variant {
 	attributes := fmt.Sprintf(`"path": %q, "source": "/var/shop-%s.tar"`, dir, version)
-	v := variant{entries: entryOf("archives", "shop", attributes), adds: []string{dir + "/run: " + version}, broken: `, "strip": 0` + failing}
+	v := variant{
+		entries: entryOf("archives", "shop", attributes),
+		adds:    []string{dir + "/run: " + version},
+		broken:  `, "strip": 0` + failing,
+	}
 	if dir != "/opt/shop" {
 		link := linkVariant("/opt/shop", path.Base(dir))
 		v.entries = v.entries + "," + link.entries
@@ -64,11 +73,19 @@ func archiveVariant(dir, version string) variant {
 
 func lineVariant(name, file, line, match string, removes ...string) variant {
 	attributes := fmt.Sprintf(`"path": %q, "line": %q, "match": %q`, file, line, match)
-	return variant{entries: entryOf("lines", name, attributes), adds: []string{file + ": " + line}, removes: removes, broken: notChecked}
+	return variant{
+		entries: entryOf("lines", name, attributes),
+		adds:    []string{file + ": " + line},
+		removes: removes,
+		broken:  notChecked,
+	}
 }
 
 func keysVariant(name, key string) variant {
-	return variant{entries: entryOf("sshkeys", name, `"user": "app", "keys": ["`+key+`"]`), adds: []string{authorized + ": " + key}}
+	return variant{
+		entries: entryOf("sshkeys", name, `"user": "app", "keys": ["`+key+`"]`),
+		adds:    []string{authorized + ": " + key},
+	}
 }
 
 func hostsVariant(name, address string) variant {
@@ -79,32 +96,81 @@ func hostsVariant(name, address string) variant {
 // slots returns the variants of each purpose. The first is the state in which an application begins.
 func slots() map[string][]variant {
 	blocked := func(place string) variant { // a file is in the way of this link
-		return variant{entries: `{"collection": "links", "name": "x", "place": "` + place + `", "attributes": {"path": "/var/x", "target": "y"}}`}
+		return variant{
+			entries: `{"collection": "links", "name": "x", "place": "` + place +
+				`", "attributes": {"path": "/var/x", "target": "y"}}`,
+		}
 	}
 	checkout := entryOf("git", "shop", `"path": "/opt/shop", "url": "REPOSITORY"`)
 	return map[string][]variant{
 		"failure": {{}, {}, {}, blocked("before-packages"), blocked("after-services")},
-		"shop": {{}, archiveVariant("/opt/shop-1", "1"), archiveVariant("/opt/shop-2", "2"), archiveVariant("/opt/shop-1", "2"), archiveVariant("/opt/shop", "1"),
-			{entries: checkout, adds: []string{"/opt/shop/run: git"}, broken: failing}},
-		"link": {{}, linkVariant("/srv/a/l", "1"), linkVariant("/srv/a/l", "2"), linkVariant("/srv/b", "1"), linkVariant("/srv/a", "1"),
-			iniVariant("/srv/b", "s", "l", "1"), iniVariant("/srv/a/l/conf", "s", "l", "1")},
-		"key": {{}, iniVariant("/etc/found.ini", "s", "k", "1", "/etc/found.ini: k=0"), iniVariant("/etc/found.ini", "s", "k", "${v}", "/etc/found.ini: k=0"),
+		"shop": {
+			{},
+			archiveVariant("/opt/shop-1", "1"),
+			archiveVariant("/opt/shop-2", "2"),
+			archiveVariant("/opt/shop-1", "2"),
+			archiveVariant("/opt/shop", "1"),
+			{entries: checkout, adds: []string{"/opt/shop/run: git"}, broken: failing},
+		},
+		"link": {
+			{},
+			linkVariant("/srv/a/l", "1"),
+			linkVariant("/srv/a/l", "2"),
+			linkVariant("/srv/b", "1"),
+			linkVariant("/srv/a", "1"),
+			iniVariant("/srv/b", "s", "l", "1"),
+			iniVariant("/srv/a/l/conf", "s", "l", "1"),
+		},
+		"key": {{}, iniVariant("/etc/found.ini", "s", "k", "1", "/etc/found.ini: k=0"),
+			iniVariant("/etc/found.ini", "s", "k", "${v}", "/etc/found.ini: k=0"),
 			iniVariant("/etc/found.ini", "t", "m", "1"), iniVariant("/etc/app/new.ini", "s", "k", "1")},
-		"other key": {{}, iniVariant("/etc/found.ini", "t", "n", "1"), iniVariant("/etc/app/new.ini", "s", "n", "${v}"), iniVariant("/etc/app/new.ini", "t", "n", "2")},
-		"line": {{}, lineVariant("a", "/etc/found", "x", ""), lineVariant("b", "/etc/found", "x", ""), lineVariant("a", "/etc/app/lines", "y", ""),
-			lineVariant("a", "/etc/found", "port 1", "^port", "/etc/found: port 0"), lineVariant("a", "/etc/found", "port 2", "^port ", "/etc/found: port 0")},
+		"other key": {
+			{},
+			iniVariant("/etc/found.ini", "t", "n", "1"),
+			iniVariant("/etc/app/new.ini", "s", "n", "${v}"),
+			iniVariant("/etc/app/new.ini", "t", "n", "2"),
+		},
+		"line": {
+			{},
+			lineVariant("a", "/etc/found", "x", ""),
+			lineVariant("b", "/etc/found", "x", ""),
+			lineVariant("a", "/etc/app/lines", "y", ""),
+			lineVariant("a", "/etc/found", "port 1", "^port", "/etc/found: port 0"),
+
+			lineVariant("a", "/etc/found", "port 2", "^port ", "/etc/found: port 0"),
+		},
 		"other line": {{}, lineVariant("c", "/etc/found", "z", ""), lineVariant("c", "/etc/app/lines", "z", "")},
-		"host":       {{}, hostsVariant("db", "192.0.2.1"), hostsVariant("db", "192.0.2.2"), hostsVariant("sql", "192.0.2.1")},
-		"access":     {{}, keysVariant("a", keyOne), keysVariant("a", keyTwo), keysVariant("b", keyOne)},
-		"revoked":    {{}, {entries: entryOf("sshkeys", "gone", `"user": "app", "ensure": "absent", "keys": ["`+keyFound+`"]`), removes: []string{foundKey}}},
+		"host": {
+			{},
+			hostsVariant("db", "192.0.2.1"),
+			hostsVariant("db", "192.0.2.2"),
+			hostsVariant("sql", "192.0.2.1"),
+		},
+		"access": {{}, keysVariant("a", keyOne), keysVariant("a", keyTwo), keysVariant("b", keyOne)},
+		"revoked": {
+			{},
+			{
+				entries: entryOf("sshkeys", "gone", `"user": "app", "ensure": "absent", "keys": ["`+keyFound+`"]`),
+				removes: []string{foundKey},
+			},
+		},
 		"tree": {
 			{tree: []string{"a", "1"}, adds: []string{"/www/a: 1"}}, {tree: []string{"a", "2"}, adds: []string{"/www/a: 2"}},
 			{tree: []string{"d/b", "1"}, adds: []string{"/www/d/b: 1"}}, {tree: []string{"d", "1"}, adds: []string{"/www/d: 1"}},
 		},
 		"file": {
-			{file: "/etc/app/a.conf", adds: []string{"/etc/app/a.conf: conf"}}, {file: "/etc/b/c/a.conf", adds: []string{"/etc/b/c/a.conf: conf"}, broken: failing},
+			{file: "/etc/app/a.conf", adds: []string{"/etc/app/a.conf: conf"}}, {
+				file:   "/etc/b/c/a.conf",
+				adds:   []string{"/etc/b/c/a.conf: conf"},
+				broken: failing,
+			},
 			{file: "/etc/b", adds: []string{"/etc/b: conf"}, broken: failing},
-			{file: "/etc/found.conf", adds: []string{"/etc/found.conf: conf"}, removes: []string{"/etc/found.conf: old"}, broken: failing},
+			{
+				file:    "/etc/found.conf",
+				adds:    []string{"/etc/found.conf: conf"},
+				removes: []string{"/etc/found.conf: old"},
+				broken:  failing,
+			},
 		},
 	}
 }
@@ -227,7 +293,9 @@ func (m *editModel) works(slot string, facts map[string]bool) bool {
 			return false
 		}
 		prefix, _, templated := strings.Cut(v.adds[len(v.adds)-1], "${v}")
-		return facts[prefix] || (templated && slices.ContainsFunc(slices.Collect(maps.Keys(facts)), func(f string) bool { return strings.HasPrefix(f, prefix) }))
+		return facts[prefix] || (templated && slices.ContainsFunc(slices.Collect(maps.Keys(facts)), func(f string) bool {
+			return strings.HasPrefix(f, prefix)
+		}))
 	})
 }
 
@@ -267,7 +335,8 @@ func (m *editModel) step(o operation) error {
 		return nil
 	}
 	if !maps.Equal(facts, want) {
-		return fmt.Errorf("the machine lacks %q, and has %q too; the host is %s", without(want, facts), without(facts, want), status)
+		return fmt.Errorf("the machine lacks %q, and has %q too; the host is %s",
+			without(want, facts), without(facts, want), status)
 	}
 	if status != rulestest.InSync {
 		return fmt.Errorf("the machine has its description, but the host is %s", status)
@@ -279,7 +348,8 @@ func without(a, b map[string]bool) []string {
 	return slices.DeleteFunc(slices.Sorted(maps.Keys(a)), func(fact string) bool { return b[fact] })
 }
 
-// play installs an application, makes the operations, and uninstalls it. It returns the first difference from the model.
+// play installs an application, makes the operations, and uninstalls it. It returns the first difference from the
+// model.
 func play(t *testing.T, ops []operation) (log string, err error) {
 	withEditRig(t, func(r *editRig) {
 		m := &editModel{editRig: r, original: r.facts(), served: map[string]bool{}}

@@ -23,7 +23,8 @@ func notifiedBy(s step, r wire.StepResult) []string {
 	return nil
 }
 
-// isNotified reports whether an order or a correction has made a notification due, and its action has not succeeded since.
+// isNotified reports whether an order or a correction has made a notification due, and its action has not succeeded
+// since.
 func (a *Agent) isNotified(key string) bool {
 	return a.journal.RestartDue(key) || a.enforcer.owes(key)
 }
@@ -41,7 +42,8 @@ func (a *Agent) settleNotification(s step, status wire.Status) *journal.RestartD
 	return nil
 }
 
-// addCommands gives each step that runs a command the attributes with which that is applied: by this order, or else by an earlier one.
+// addCommands gives each step that runs a command the attributes with which that is applied: by this order, or else by
+// an earlier one.
 func (ex *execution) addCommands() {
 	applied := map[string]json.RawMessage{}
 	for i := range ex.steps {
@@ -84,11 +86,13 @@ func (a *Agent) react(ctx context.Context, r repair) {
 		}
 	}
 	if err := a.runAction(ctx, r); err != nil {
-		a.log.Warn("a handler failed after a correction", "collection", r.collection, "resource", r.id, "error", loggable(err))
+		a.log.Warn("a handler failed after a correction", "collection", r.collection,
+			"resource", r.id, "error", loggable(err))
 	}
 }
 
-// runAction runs the action of a handler outside of an order, and records its outcome. The next check of its resource reports a failure.
+// runAction runs the action of a handler outside of an order, and records its outcome. The next check of its resource
+// reports a failure.
 func (a *Agent) runAction(ctx context.Context, r repair) (err error) {
 	action := resource.Action{Verb: r.action}
 	x, watched := a.store.get(r.subject().collection, r.id)
@@ -107,7 +111,8 @@ func (a *Agent) runAction(ctx context.Context, r repair) (err error) {
 	return err
 }
 
-// repeatFailedActions runs the actions on a resource again that have failed after a correction. The caller holds its lock.
+// repeatFailedActions runs the actions on a resource again that have failed after a correction. The caller holds its
+// lock.
 func (a *Agent) repeatFailedActions(ctx context.Context, of repair) error {
 	for _, r := range a.enforcer.failedActions(of.collection, of.id) {
 		r.trial = of.trial
@@ -152,7 +157,8 @@ func (e *enforcer) failedActions(collection, id string) (failed []repair) {
 // addFailedActions adds to the differences of a resource that a handler has failed on it.
 func (e *enforcer) addFailedActions(name, id string, d *resource.Diff) {
 	if failed := e.failedActions(name, id); len(failed) > 0 && d.Empty() {
-		d.Add(collection.Differs, false, fmt.Sprintf("its %s failed after a correction", strings.TrimPrefix(failed[0].action, "try-")))
+		d.Add(collection.Differs, false,
+			fmt.Sprintf("its %s failed after a correction", strings.TrimPrefix(failed[0].action, "try-")))
 	}
 }
 
@@ -171,7 +177,8 @@ func (e *enforcer) findRepair(key string) repair {
 	return repair{collection: servicesCollection, id: key}
 }
 
-// actionIndex returns the position of a notification's action among all groups of the policy, or -1. The caller holds mu.
+// actionIndex returns the position of a notification's action among all groups of the policy, or -1. The caller holds
+// mu.
 func (e *enforcer) actionIndex(key string) int {
 	return slices.IndexFunc(slices.Concat(e.policy.Rules.Applications...), func(g wire.RuleGroup) bool {
 		return g.Handles == key && len(g.Resources) > 0

@@ -60,7 +60,12 @@ func withReload(r *wire.Rules) {
 	groups[0].Notifies = []string{"n"}
 	groups[1].Notifies = []string{"n"}
 	groups[1].Restarts = false
-	r.Applications[0] = append(groups, wire.RuleGroup{Collection: "services", Resources: []string{"s"}, Action: "try-reload", Handles: "n"})
+	r.Applications[0] = append(groups, wire.RuleGroup{
+		Collection: "services",
+		Resources:  []string{"s"},
+		Action:     "try-reload",
+		Handles:    "n",
+	})
 }
 
 func TestCorrectionsRunTheirHandlerOnce(t *testing.T) {
@@ -124,7 +129,8 @@ func TestHandlerOfRiskyCorrectionRunsInsideItsTrial(t *testing.T) {
 		s.expectWork(time.Hour)
 		s.expectAlerts("drifted", "corrected")
 
-		s.onApply(func(string) error { return Pause(s.dir, time.Hour, "root", "") }) // after the trial nothing would undo the reload
+		// After the trial nothing would undo the reload.
+		s.onApply(func(string) error { return Pause(s.dir, time.Hour, "root", "") })
 		s.files.set("/b", "2")
 		s.expectWork(time.Minute, "/b=1", "try-reload s")
 		s.expectWork(2 * time.Hour)

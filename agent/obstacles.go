@@ -41,7 +41,8 @@ func (a *Agent) findObstacle(ctx context.Context, x expectation) error {
 	})
 }
 
-// postpone records the obstacle of a correction, or with nil that there is none. The longer one lasts, the less often it is examined.
+// postpone records the obstacle of a correction, or with nil that there is none. The longer one lasts, the less often
+// it is examined.
 func (e *enforcer) postpone(key string, reason error) {
 	e.mu.Lock()
 	defer e.mu.Unlock()
@@ -58,7 +59,8 @@ func (e *enforcer) postpone(key string, reason error) {
 	e.obstacles[key] = o
 }
 
-// forgetObstacle ends the obstacle of a resource that is compliant, and has the others examined again. The caller holds mu.
+// forgetObstacle ends the obstacle of a resource that is compliant, and has the others examined again. The caller holds
+// mu.
 func (e *enforcer) forgetObstacle(key string) {
 	delete(e.obstacles, key)
 	for other, o := range e.obstacles {
@@ -67,15 +69,18 @@ func (e *enforcer) forgetObstacle(key string) {
 	}
 }
 
-// checkMounts returns an error if a step would write below a missing mount, or start a service without it. The order's own mounts are
-// left to their steps.
+// checkMounts returns an error if a step would write below a missing mount, or start a service without it. The order's
+// own mounts are left to their steps.
 func (ex *execution) checkMounts(ctx context.Context, s step) error {
 	if s.Collection == servicesCollection && s.Verb == wire.VerbRelease {
 		return nil
 	}
-	err := ex.a.checkMounts(ctx, expectation{Collection: s.Collection, Resource: s.Resource, Want: s.Want, Origin: s.Origin}, func(point string) bool {
-		return slices.ContainsFunc(ex.steps, func(other step) bool { return other.Collection == mountsCollection && other.Resource == point })
-	})
+	err := ex.a.checkMounts(ctx,
+		expectation{Collection: s.Collection, Resource: s.Resource, Want: s.Want, Origin: s.Origin}, func(point string) bool {
+			return slices.ContainsFunc(ex.steps, func(other step) bool {
+				return other.Collection == mountsCollection && other.Resource == point
+			})
+		})
 	if err != nil {
 		return fmt.Errorf("%w: reapply the mount, and retry", err)
 	}
@@ -86,7 +91,8 @@ func (ex *execution) checkMounts(ctx context.Context, s step) error {
 func (a *Agent) checkMounts(ctx context.Context, x expectation, ignore func(point string) bool) error {
 	for _, point := range a.store.list(mountsCollection) {
 		mount, _ := a.store.get(mountsCollection, point)
-		if (x.Collection == mountsCollection && x.Resource == point) || !a.isMissing(ctx, mount) || (ignore != nil && ignore(point)) {
+		if (x.Collection == mountsCollection && x.Resource == point) ||
+			!a.isMissing(ctx, mount) || (ignore != nil && ignore(point)) {
 			continue
 		}
 		if a.needsMount(ctx, x, mount) {
@@ -103,7 +109,8 @@ func (a *Agent) isMissing(ctx context.Context, mount expectation) bool {
 	if c == nil || json.Unmarshal(mount.Want, &want) != nil || want.Ensure == resource.Absent {
 		return false
 	}
-	if (want.Mounted != nil && !*want.Mounted) || (want.Mounted == nil && (want.HasOption("noauto") || want.HasOption("x-systemd.automount"))) {
+	if (want.Mounted != nil && !*want.Mounted) ||
+		(want.Mounted == nil && (want.HasOption("noauto") || want.HasOption("x-systemd.automount"))) {
 		return false
 	}
 	unlock, err := a.locks.lock(context.WithoutCancel(ctx), journal.Key(mountsCollection, mount.Resource))
@@ -115,7 +122,8 @@ func (a *Agent) isMissing(ctx context.Context, mount expectation) bool {
 	return st["mounted"] == false
 }
 
-// needsMount reports whether a resource is below a mount, or is a running service of an application that has the mount or something below.
+// needsMount reports whether a resource is below a mount, or is a running service of an application that has the mount
+// or something below.
 func (a *Agent) needsMount(ctx context.Context, x, mount expectation) bool {
 	point := mount.Resource
 	if aliaser, ok := a.collections.Get("directories").(resource.Aliaser); ok {

@@ -306,8 +306,16 @@ func (a *Agent) sendHeartbeats(ctx context.Context, l publisher) error {
 
 func (a *Agent) sendPresence(ctx context.Context, l publisher, connected time.Time, bye bool) error {
 	p := wire.Presence{
-		Agent: a.identity.Agent, Version: a.version, Started: a.started, Stopping: bye, Journal: a.journal.ID(),
-		Connected: connected, Age: time.Since(connected), Problem: a.problems.current(), Policy: a.enforcer.status(), Keys: a.keys.status(),
+		Agent:     a.identity.Agent,
+		Version:   a.version,
+		Started:   a.started,
+		Stopping:  bye,
+		Journal:   a.journal.ID(),
+		Connected: connected,
+		Age:       time.Since(connected),
+		Problem:   a.problems.current(),
+		Policy:    a.enforcer.status(),
+		Keys:      a.keys.status(),
 	}
 	if a.inventory != nil {
 		p.Inventory = a.inventory.Digests()
@@ -316,7 +324,8 @@ func (a *Agent) sendPresence(ctx context.Context, l publisher, connected time.Ti
 	if err != nil {
 		return fmt.Errorf("sign a heartbeat: %w", err)
 	}
-	// A broker that confirms late is busy, and a new connection would only add to its work. One that is dead sends no AMQP heartbeats.
+	// A broker that confirms late is busy, and a new connection would only add to its work. One that is dead sends no AMQP
+	// heartbeats.
 	timeout := publishTimeout
 	if bye {
 		timeout = byeTimeout

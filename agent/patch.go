@@ -22,7 +22,9 @@ type Patcher interface {
 	// Read returns the inventory document updates.
 	Read(ctx context.Context, refresh bool) patch.Updates
 	// Upgrade installs updates. It calls begin before it changes anything, and returns the versions also after an error.
-	Upgrade(ctx context.Context, wanted []patch.Upgrade, begin func(expected []patch.Upgrade) error) ([]patch.Upgrade, error)
+	Upgrade(
+		ctx context.Context, wanted []patch.Upgrade, begin func(expected []patch.Upgrade) error,
+	) ([]patch.Upgrade, error)
 	// RestartStale restarts the services that run deleted code, and returns them.
 	RestartStale(ctx context.Context) ([]string, error)
 	// RebootReasons returns why the machine needs a reboot.
@@ -33,7 +35,8 @@ type Patcher interface {
 	WaitForBoot(ctx context.Context)
 }
 
-// shutdownGrace is how long the agent waits for its stop after the program that reboots has failed: the shutdown may have killed that.
+// shutdownGrace is how long the agent waits for its stop after the program that reboots has failed: the shutdown may
+// have killed that.
 const shutdownGrace = 10 * time.Second
 
 func isPatchStep(s wire.Step) bool { return patch.IsVerb(string(s.Verb)) }
@@ -57,7 +60,8 @@ func (a *Agent) declaredPackages() map[string]json.RawMessage {
 	return declared
 }
 
-// missedReboot reports whether an order with a reboot is so old that the orchestrator may have gone on to the next hosts.
+// missedReboot reports whether an order with a reboot is so old that the orchestrator may have gone on to the next
+// hosts.
 func (ex *execution) missedReboot() bool {
 	return slices.ContainsFunc(ex.steps, func(s step) bool {
 		if s.Verb != patch.VerbReboot {
@@ -72,7 +76,8 @@ func (ex *execution) missedReboot() bool {
 func (ex *execution) patchOutcome(ctx context.Context, s step, begun *journal.Begun, r *wire.StepResult) error {
 	switch {
 	case ex.a.patcher == nil:
-		fail(r, errors.New("this agent is confined to a directory or simulated, so it neither patches nor reboots the real machine"))
+		fail(r, errors.New(
+			"this agent is confined to a directory or simulated, so it neither patches nor reboots the real machine"))
 		return nil
 	case s.Verb == patch.VerbReboot:
 		return ex.reboot(ctx, s, begun, r)
@@ -122,7 +127,8 @@ func (ex *execution) installUpdates(ctx context.Context, s step, begun *journal.
 	r.Changed = slices.ContainsFunc(done, func(u patch.Upgrade) bool { return u.Before != u.After })
 	// The orchestrator keeps only the beginning and the end of a long output, and takes the other lines from the plan.
 	planned := func(u patch.Upgrade) bool { return slices.Contains(wanted, u) }
-	text := patch.Format(slices.DeleteFunc(slices.Clone(done), planned)) + patch.Format(slices.DeleteFunc(done, func(u patch.Upgrade) bool { return !planned(u) }))
+	text := patch.Format(slices.DeleteFunc(slices.Clone(done), planned)) +
+		patch.Format(slices.DeleteFunc(done, func(u patch.Upgrade) bool { return !planned(u) }))
 	if reasons := ex.a.patcher.RebootReasons(); len(reasons) > 0 {
 		pending := patch.RebootPending + strings.Join(reasons, "; ")
 		text += pending + "\n"
@@ -188,7 +194,9 @@ func (ex *execution) reboot(ctx context.Context, s step, begun *journal.Begun, r
 	case !sleep(ctx, note.Uptime+args.Timeout()-uptime):
 		return errStopping
 	default:
-		fail(r, fmt.Errorf("the machine did not go down within %s, and the reboot is not repeated: look for what blocks its shutdown", args.Timeout()))
+		fail(r, fmt.Errorf(
+			"the machine did not go down within %s, and the reboot is not repeated: look for what blocks its shutdown",
+			args.Timeout()))
 	}
 	return nil
 }

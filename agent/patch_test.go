@@ -74,7 +74,8 @@ func TestFakeRebootEndsOnlyInAnotherBootAndIsNotRepeated(t *testing.T) {
 		s.stop()
 		p.boots.Add(1)
 		s.start()
-		if r := s.outcome(o.ID)[1]; r.Status != wire.StatusOK || !r.Changed || p.reboots.Load() != 1 || p.upgrades.Load() != 1 {
+		if r := s.outcome(o.ID)[1]; r.Status != wire.StatusOK || !r.Changed ||
+			p.reboots.Load() != 1 || p.upgrades.Load() != 1 {
 			s.t.Errorf("%+v after %d reboots and %d upgrades", r, p.reboots.Load(), p.upgrades.Load())
 		}
 	})
@@ -102,7 +103,15 @@ func TestFakePatcherGetsNothingButValidUpgrades(t *testing.T) {
 		risky.Risky = &wire.Risky{Timeout: 1, Check: []string{"id"}}
 		onFile.Collection = "files"
 		steps := []wire.Step{risky, onFile, patchStep(patch.VerbReboot, `{"seconds":-1}`)}
-		for _, pair := range [][2]string{{"-oDPkg::Pre-Invoke::=id", "2"}, {"./x.deb", "2"}, {"x-", "2"}, {"x*", "2"}, {"x", "2 y"}, {"x", "2/sid"}, {"x", ""}} {
+		for _, pair := range [][2]string{
+			{"-oDPkg::Pre-Invoke::=id", "2"},
+			{"./x.deb", "2"},
+			{"x-", "2"},
+			{"x*", "2"},
+			{"x", "2 y"},
+			{"x", "2/sid"},
+			{"x", ""},
+		} {
 			steps = append(steps, patchStep(patch.VerbUpgrade, `[{"name":"`+pair[0]+`","before":"1","after":"`+pair[1]+`"}]`))
 		}
 		for i, step := range steps {
@@ -117,7 +126,10 @@ func TestFakePatcherGetsNothingButValidUpgrades(t *testing.T) {
 
 func TestRebootIsRefusedWithoutPermissionOrWholeMachine(t *testing.T) {
 	t.Parallel()
-	for want, allowed := range map[string]allow.List{"does not allow patch": {allow.Changes}, "confined to a directory": nil} {
+	for want, allowed := range map[string]allow.List{
+		"does not allow patch":    {allow.Changes},
+		"confined to a directory": nil,
+	} {
 		s := newTestAgent(t)
 		s.access.Allow = allowed
 		s.start()

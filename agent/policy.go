@@ -16,7 +16,8 @@ import (
 const (
 	// policyTimeout is how long corrections wait for the current policy after the agent has started or connected.
 	policyTimeout = 15 * time.Second
-	// orderDelay is how long they wait after a pause or with new rules: orders that have waited may change the description.
+	// orderDelay is how long they wait after a pause or with new rules: orders that have waited may change the
+	// description.
 	orderDelay = 2 * time.Second
 )
 
@@ -36,12 +37,14 @@ func (a *Agent) handlePolicy(p wire.Policy) {
 	wakeUp(a.wake)
 }
 
-// accept replaces the policy unless p is older. It returns the resources whose attempts it has reset because their rules changed.
+// accept replaces the policy unless p is older. It returns the resources whose attempts it has reset because their
+// rules changed.
 func (e *enforcer) accept(p wire.Policy) (rearmed []string) {
 	e.mu.Lock()
 	defer e.mu.Unlock()
 	old := e.policy
-	if cmp.Or(cmp.Compare(p.Epoch, old.Epoch), cmp.Compare(p.Index, old.Index)) < 0 || (p.Rules == nil && p.Digest != old.Digest) {
+	if cmp.Or(cmp.Compare(p.Epoch, old.Epoch), cmp.Compare(p.Index, old.Index)) < 0 ||
+		(p.Rules == nil && p.Digest != old.Digest) {
 		return nil
 	}
 	if !p.Connected.IsZero() && p.Connected.Equal(e.connected) {
@@ -84,8 +87,8 @@ func (e *enforcer) setRules(rules map[string]wire.Rule) (rearmed []string) {
 	return rearmed
 }
 
-// allowedRules returns the rules of the policy as indexRules does, or none if the machine refuses them. The policy stays whole, since
-// the owner may allow them later.
+// allowedRules returns the rules of the policy as indexRules does, or none if the machine refuses them. The policy
+// stays whole, since the owner may allow them later.
 func (e *enforcer) allowedRules() map[string]wire.Rule {
 	if e.a.access.check(*e.policy.Rules) != nil {
 		return nil
@@ -93,8 +96,8 @@ func (e *enforcer) allowedRules() map[string]wire.Rule {
 	return indexRules(e.policy.Rules)
 }
 
-// indexRules returns the rules by journal.Key, and an empty one for each notification. A resource of several applications gets the rule
-// with the fewest attempts.
+// indexRules returns the rules by journal.Key, and an empty one for each notification. A resource of several
+// applications gets the rule with the fewest attempts.
 func indexRules(rules *wire.Rules) map[string]wire.Rule {
 	out := map[string]wire.Rule{}
 	for _, g := range slices.Concat(rules.Applications...) {
@@ -108,11 +111,13 @@ func indexRules(rules *wire.Rules) map[string]wire.Rule {
 	return out
 }
 
-// awaitPolicy delays corrections until a policy arrives on a new connection: the host may have been paused in the meantime.
+// awaitPolicy delays corrections until a policy arrives on a new connection: the host may have been paused in the
+// meantime.
 func (e *enforcer) awaitPolicy(connected time.Time) {
 	e.mu.Lock()
 	defer e.mu.Unlock()
-	if e.connected.IsZero() || time.Since(e.awaiting) > 2*policyTimeout { // connections that keep breaking must not delay them for ever
+	// connections that keep breaking must not delay them for ever
+	if e.connected.IsZero() || time.Since(e.awaiting) > 2*policyTimeout {
 		e.awaiting = time.Now()
 	}
 	e.connected = connected
@@ -137,7 +142,11 @@ func (e *enforcer) suspended(r repair) bool {
 func (e *enforcer) status() wire.PolicyStatus {
 	e.mu.Lock()
 	defer e.mu.Unlock()
-	s := wire.PolicyStatus{Digest: e.policy.Digest, Awaited: !e.awaiting.IsZero(), LocalPause: describeLocalPause(e.a.stateDir, e.a.clock.boot)}
+	s := wire.PolicyStatus{
+		Digest:     e.policy.Digest,
+		Awaited:    !e.awaiting.IsZero(),
+		LocalPause: describeLocalPause(e.a.stateDir, e.a.clock.boot),
+	}
 	if until := e.policy.Rules.PausedUntil; !until.IsZero() {
 		s.PausedUntil = until.UnixNano()
 	}

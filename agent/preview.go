@@ -15,9 +15,11 @@ import (
 	"github.com/muster-hq/muster/internal/collection"
 )
 
-// predictApply compares the attributes of a step with the machine. An error of the check is not predicted for the step: an earlier step
-// may bring what is missing. written has the paths that earlier steps apply.
-func (a *Agent) predictApply(ctx context.Context, c resource.Collection, s wire.Step, written map[string]bool) resource.Plan {
+// predictApply compares the attributes of a step with the machine. An error of the check is not predicted for the step:
+// an earlier step may bring what is missing. written has the paths that earlier steps apply.
+func (a *Agent) predictApply(
+	ctx context.Context, c resource.Collection, s wire.Step, written map[string]bool,
+) resource.Plan {
 	unlock, err := a.locks.lock(ctx, journal.Key(s.Collection, s.Resource))
 	if err != nil {
 		return resource.Plan{}
@@ -53,8 +55,8 @@ func (a *Agent) predictApply(ctx context.Context, c resource.Collection, s wire.
 	return resource.Plan{Effect: "changed", Detail: strings.Join(changes, ", ")}
 }
 
-// hasNewCheck reports whether a step applies a command whose check the machine does not run yet in this way. A dry run is not audited, so
-// it must not run it.
+// hasNewCheck reports whether a step applies a command whose check the machine does not run yet in this way. A dry run
+// is not audited, so it must not run it.
 func (a *Agent) hasNewCheck(s wire.Step) bool {
 	if s.Collection != collection.Commands || s.Verb != wire.VerbApply {
 		return false
@@ -79,8 +81,8 @@ func briefValue(value []byte) string {
 	return string(value)
 }
 
-// withoutValidator returns the attributes of a step without the program that validates an edited file. A dry run is not audited, and
-// forms send one while the user types, so it must not run what it names.
+// withoutValidator returns the attributes of a step without the program that validates an edited file. A dry run is not
+// audited, and forms send one while the user types, so it must not run what it names.
 func withoutValidator(s wire.Step) json.RawMessage {
 	want, err := collection.ParseObject(s.Want)
 	if err != nil || strings.HasPrefix(s.Collection, collection.PluginPrefix) {

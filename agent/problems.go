@@ -16,8 +16,8 @@ const (
 	writeProgress = "progress"
 )
 
-// problems holds the failing writes to the state directory, by purpose: a nearly full disk takes some and refuses others. Heartbeats
-// report them, since all other reports need the journal. The zero value is ready for concurrent use.
+// problems holds the failing writes to the state directory, by purpose: a nearly full disk takes some and refuses
+// others. Heartbeats report them, since all other reports need the journal. The zero value is ready for concurrent use.
 type problems struct {
 	mu     sync.Mutex
 	failed map[string]time.Time

@@ -12,8 +12,8 @@ import (
 	"github.com/muster-hq/muster/internal/collection"
 )
 
-// awaitsSuccessor reports whether a step releases a resource that may still be put back. Until the order ends, its expectation is kept
-// and its outcome is not reported.
+// awaitsSuccessor reports whether a step releases a resource that may still be put back. Until the order ends, its
+// expectation is kept and its outcome is not reported.
 func (s step) awaitsSuccessor() bool { return s.Verb == wire.VerbRelease && s.Successor != "" }
 
 // finalSteps returns how many of the first steps have an outcome that cannot change any more.
@@ -27,7 +27,8 @@ func (ex *execution) finalSteps() int {
 	return ex.order.Steps()
 }
 
-// markPutBack replaces the results of the releases whose successor has not succeeded. It returns the steps that have changed the machine.
+// markPutBack replaces the results of the releases whose successor has not succeeded. It returns the steps that have
+// changed the machine.
 func (ex *execution) markPutBack() (changed []step) {
 	ex.mu.Lock()
 	defer ex.mu.Unlock()
@@ -41,7 +42,8 @@ func (ex *execution) markPutBack() (changed []step) {
 				cause = s.Description + ": " + r.Error
 			}
 		}
-		if !s.awaitsSuccessor() || r.Status != wire.StatusOK || !unfinished[s.Successor] || ex.a.store.want(s.Collection, s.Resource) == nil {
+		if !s.awaitsSuccessor() || r.Status != wire.StatusOK || !unfinished[s.Successor] ||
+			ex.a.store.want(s.Collection, s.Resource) == nil {
 			continue
 		}
 		if r.Changed {
@@ -52,7 +54,8 @@ func (ex *execution) markPutBack() (changed []step) {
 	return changed
 }
 
-// putBack applies the resources of releases as they were described before, in the given order. It may be repeated after a crash.
+// putBack applies the resources of releases as they were described before, in the given order. It may be repeated after
+// a crash.
 func (ex *execution) putBack(ctx context.Context, releases []step) {
 	if len(releases) == 0 {
 		return
@@ -77,7 +80,8 @@ func (ex *execution) putBack(ctx context.Context, releases []step) {
 		}
 		_ = ex.callLocked(ctx, s, func(call caller) error { // the watch reports a check that fails
 			if d, err := call.check(ctx, s.Resource, s.Want); err == nil && !d.Empty() && d.Settle == 0 {
-				failures[s.num] = fmt.Errorf("it was applied, but what it replaces was put back: %s", ex.results[releases[0].num].Error)
+				failures[s.num] = fmt.Errorf("it was applied, but what it replaces was put back: %s",
+					ex.results[releases[0].num].Error)
 			}
 			return nil
 		})
@@ -89,8 +93,8 @@ func (ex *execution) putBack(ctx context.Context, releases []step) {
 	}
 }
 
-// repairSuccessors applies the earlier entries of a release's collection again, if the release has changed them. Two names may be one
-// thing on the machine, as when the entry of a plugin is renamed.
+// repairSuccessors applies the earlier entries of a release's collection again, if the release has changed them. Two
+// names may be one thing on the machine, as when the entry of a plugin is renamed.
 func (ex *execution) repairSuccessors(ctx context.Context, call caller, release step) error {
 	if !release.Dropped || !collection.Has(release.Collection) || path.IsAbs(release.Resource) {
 		return nil

@@ -183,7 +183,10 @@ func (a *Agent) answer(ctx context.Context, q wire.Question, limit time.Duration
 	case wire.SubjectSensor:
 		return a.answerSensor(ctx, q, limit)
 	}
-	return wire.Answer{Code: wire.RefusedUnsupported, Text: "this agent does not know this kind of query: it is older than the orchestrator"}
+	return wire.Answer{
+		Code: wire.RefusedUnsupported,
+		Text: "this agent does not know this kind of query: it is older than the orchestrator",
+	}
 }
 
 func (a *Agent) answerFile(ctx context.Context, q wire.Question, limit time.Duration) wire.Answer {
@@ -196,7 +199,10 @@ func (a *Agent) answerFile(ctx context.Context, q wire.Question, limit time.Dura
 		return wire.Answer{Code: wire.RefusedUnsupported, Text: "this agent does not read the contents of files"}
 	}
 	if q.Offset < 0 || q.Limit <= 0 || q.Limit > wire.MaxPart {
-		return wire.Answer{Code: wire.RefusedInvalid, Text: fmt.Sprintf("a part begins at 0 or later and has 1 to %d bytes", wire.MaxPart)}
+		return wire.Answer{
+			Code: wire.RefusedInvalid,
+			Text: fmt.Sprintf("a part begins at 0 or later and has 1 to %d bytes", wire.MaxPart),
+		}
 	}
 	var part resource.Part
 	call := caller{log: a.log, c: c, limit: limit}
@@ -221,7 +227,10 @@ func (a *Agent) answerSensor(ctx context.Context, q wire.Question, limit time.Du
 		return errorAnswer(err)
 	}
 	if len(text) > wire.MaxValue {
-		return wire.Answer{Code: wire.RefusedTooLarge, Text: fmt.Sprintf("the value has %d bytes; the limit is %d", len(text), wire.MaxValue)}
+		return wire.Answer{
+			Code: wire.RefusedTooLarge,
+			Text: fmt.Sprintf("the value has %d bytes; the limit is %d", len(text), wire.MaxValue),
+		}
 	}
 	return wire.Answer{Value: text}
 }
@@ -251,7 +260,8 @@ func (a *Agent) readSensor(ctx context.Context, kind, name string, limit time.Du
 	return secrets.MaskState(found), secrets.MaskError(err)
 }
 
-// readByCheck returns the stated attributes with their observed values. Collections that edit any file do not reveal its lines in Read.
+// readByCheck returns the stated attributes with their observed values. Collections that edit any file do not reveal
+// its lines in Read.
 func (k caller) readByCheck(ctx context.Context, id string, want json.RawMessage) (resource.State, error) {
 	d, err := k.check(ctx, id, want)
 	found, _ := collection.ParseObject(want) // the check has decoded it

@@ -43,7 +43,15 @@ func (s *testAgent) newQuery(id string, q wire.Question) (wire.Query, *ecdh.Priv
 		s.t.Fatal(err)
 	}
 	now := time.Now()
-	return wire.Query{ID: id, Agent: s.id.Agent, Epoch: 1, Issued: now, Expires: now.Add(time.Hour), Question: q, AnswerKey: key.PublicKey().Bytes()}, key
+	return wire.Query{
+		ID:        id,
+		Agent:     s.id.Agent,
+		Epoch:     1,
+		Issued:    now,
+		Expires:   now.Add(time.Hour),
+		Question:  q,
+		AnswerKey: key.PublicKey().Bytes(),
+	}, key
 }
 
 func (s *testAgent) sendQuery(q wire.Query) {
@@ -90,7 +98,8 @@ func TestQueriesAreAnswered(t *testing.T) {
 		{sensor("services", "nginx"), "", `"running":true`},
 		{sensor("nothing", "nginx"), wire.RefusedNotFound, `no collection "nothing"; it has: files, services`},
 		{sensor("hosts", "hostname"), "", `"sim"`},
-		{sensor("hosts", "none"), wire.RefusedNotFound, "cpu, hostname, ip, load, macaddress, memavailable, memtotal, platform, uptime"},
+		{sensor("hosts", "none"), wire.RefusedNotFound,
+			"cpu, hostname, ip, load, macaddress, memavailable, memtotal, platform, uptime"},
 		{wire.Question{Subject: "future"}, wire.RefusedForbidden, "older than"},
 	} {
 		q, key := s.newQuery("q"+strconv.Itoa(i), c.q)

@@ -84,14 +84,15 @@ func (l *link) answer(nonce string) bool {
 	return true
 }
 
-// reachBus returns nil once the orchestrator has answered over a new connection. The old one proves nothing, since it survives a stateful
-// firewall and a broken resolver.
+// reachBus returns nil once the orchestrator has answered over a new connection. The old one proves nothing, since it
+// survives a stateful firewall and a broken resolver.
 func (a *Agent) reachBus(ctx context.Context) error {
 	a.link.redial()
 	return a.askBus(ctx, reachTimeout)
 }
 
-// busAnswers reports whether the orchestrator can be reached now, even if the agent has not noticed yet that an outage is over.
+// busAnswers reports whether the orchestrator can be reached now, even if the agent has not noticed yet that an outage
+// is over.
 func (a *Agent) busAnswers(ctx context.Context) bool {
 	if a.askBus(ctx, busProbe) == nil {
 		return true
@@ -100,8 +101,8 @@ func (a *Agent) busAnswers(ctx context.Context) bool {
 	return a.askBus(ctx, busProbe) == nil
 }
 
-// askBus returns nil once the orchestrator has signed an answer to a new question. It does not wait for the back-off after a failure to
-// connect.
+// askBus returns nil once the orchestrator has signed an answer to a new question. It does not wait for the back-off
+// after a failure to connect.
 func (a *Agent) askBus(ctx context.Context, timeout time.Duration) error {
 	l := &a.link
 	ctx, cancel := context.WithTimeout(ctx, timeout)
@@ -110,7 +111,10 @@ func (a *Agent) askBus(ctx context.Context, timeout time.Duration) error {
 	answered := false
 	l.mu.Lock()
 	l.nonce = nonce
-	l.answered = func() { answered = true; cancel() }
+	l.answered = func() {
+		answered = true
+		cancel()
+	}
 	l.mu.Unlock()
 	for ok := true; ok; ok = sleep(ctx, reachRepeat) && !l.failed() {
 		a.outbox.fetch(wire.Fetch{Agent: a.identity.Agent, Order: nonce})

@@ -15,12 +15,14 @@ import (
 	"github.com/muster-hq/muster/internal/collection"
 )
 
-// maxReleaseTexts limits the releases of an order that fail without ending it, and those that report why their resource stays.
+// maxReleaseTexts limits the releases of an order that fail without ending it, and those that report why their resource
+// stays.
 const maxReleaseTexts = 50
 
 // guard calls collections with a timeout, and turns a panic into an error.
 func (ex *execution) guard(ctx context.Context, f func(ctx context.Context)) {
-	_ = caller{log: ex.a.log, limit: ex.a.stepTimeout}.guard(ctx, "record", func(ctx context.Context) error { // a panic is logged
+	// A panic is logged.
+	_ = caller{log: ex.a.log, limit: ex.a.stepTimeout}.guard(ctx, "record", func(ctx context.Context) error {
 		f(ctx)
 		return nil
 	})
@@ -50,7 +52,8 @@ func (ex *execution) recordOriginals(ctx context.Context, p journal.Progress) {
 // saveOriginals brings the records up to date when all steps have ended, and puts back what has no successor.
 func (ex *execution) saveOriginals(ctx context.Context) error {
 	releases := ex.markPutBack()
-	ex.guard(ctx, func(ctx context.Context) { ex.owned.End(ctx, ex.results) }) // first, while a failed successor is as it was recorded
+	// first, while a failed successor is as it was recorded
+	ex.guard(ctx, func(ctx context.Context) { ex.owned.End(ctx, ex.results) })
 	ex.putBack(ctx, releases)
 	if err := ex.endReleases(ctx); err != nil {
 		return err
@@ -64,7 +67,8 @@ func (ex *execution) saveOriginals(ctx context.Context) error {
 	return nil
 }
 
-// endsOrder reports whether the steps after a result are skipped. A resource that cannot be restored does not keep the others from it.
+// endsOrder reports whether the steps after a result are skipped. A resource that cannot be restored does not keep the
+// others from it.
 func (ex *execution) endsOrder(r wire.StepResult) bool {
 	if r.Status != wire.StatusError || ex.steps == nil || ex.expired {
 		return r.Status != wire.StatusOK
@@ -77,8 +81,8 @@ func (ex *execution) endsOrder(r wire.StepResult) bool {
 	return s.Verb != wire.VerbRelease || s.Action == wire.ActionStop || ex.failures >= maxReleaseTexts
 }
 
-// release puts back what the agent found. It restarts a service that keeps running if its files changed. After a crash the step is planned
-// again.
+// release puts back what the agent found. It restarts a service that keeps running if its files changed. After a crash
+// the step is planned again.
 func (ex *execution) release(ctx context.Context, call caller, s step, begun *journal.Begun, r *wire.StepResult) error {
 	if err := ex.checkMounts(ctx, s); err != nil { // what is on the mount would stay there
 		fail(r, err)
@@ -152,7 +156,10 @@ func (a *Agent) predict(ctx context.Context, steps []wire.Step) ([]wire.Predicti
 		c, err := a.collection(s.Collection)
 		isEntry := err == nil && s.Verb == wire.VerbApply && collection.Has(s.Collection)
 		if a.hasNewCheck(s) {
-			out[i] = wire.Prediction{Effect: "unknown", Detail: "not checked: a dry run runs no check that is new or reads secrets"}
+			out[i] = wire.Prediction{
+				Effect: "unknown",
+				Detail: "not checked: a dry run runs no check that is new or reads secrets",
+			}
 			continue
 		}
 		if isEntry && len(s.Want) == 0 { // it has secrets, or could not be rendered

@@ -56,7 +56,8 @@ func TestSyncState(t *testing.T) {
 	if got := outcomes(st); len(got) != 3 || got["order-1"] != "cc" || got["order-2"] != ".." || got["order-3"] != "." {
 		t.Errorf("outcomes %v", got)
 	}
-	if st.Highest != 3 || st.Epoch != 9 || st.Journal == "" || st.Floor != 0 || !st.Complete() || st.Orders[0].ChangeID != "c1" || !st.Orders[0].Done || st.Orders[1].Done {
+	if st.Highest != 3 || st.Epoch != 9 || st.Journal == "" || st.Floor != 0 || !st.Complete() ||
+		st.Orders[0].ChangeID != "c1" || !st.Orders[0].Done || st.Orders[1].Done {
 		t.Errorf("%+v", st)
 	}
 	if got := outcomes(s.resync(9, 1)); len(got) != 2 || got["order-1"] != "" {
@@ -70,7 +71,8 @@ func TestSyncState(t *testing.T) {
 	s.files.mu.Unlock()
 	s.start()
 	again := s.resync(9, 0)
-	if got := outcomes(again); got["order-1"] != "cc" || got["order-2"] != "oc" || got["order-3"] != "c" || !again.Complete() || again.Journal != st.Journal {
+	if got := outcomes(again); got["order-1"] != "cc" || got["order-2"] != "oc" || got["order-3"] != "c" ||
+		!again.Complete() || again.Journal != st.Journal {
 		t.Errorf("after a restart: %+v", again)
 	}
 	if again.Digest == st.Digest || s.resync(9, 3).Digest != again.Digest {
@@ -102,7 +104,8 @@ func TestInvalidResyncGetsNoAnswer(t *testing.T) {
 	forged := q
 	forged.Epoch = 7
 	for _, envelope := range [][]byte{
-		s.sign(wire.KindSyncRequest, s.org, q), s.sign(wire.KindSyncRequest, s.org, other), s.sign(wire.KindSyncRequest, s.key, forged), []byte("{"),
+		s.sign(wire.KindSyncRequest, s.org, q), s.sign(wire.KindSyncRequest, s.org, other),
+		s.sign(wire.KindSyncRequest, s.key, forged), []byte("{"),
 	} {
 		if err := s.agent.Deliver(envelope); err != nil {
 			t.Fatal(err)
@@ -135,7 +138,8 @@ func TestDriftIsReportedAgainAfterRestore(t *testing.T) {
 		}
 		advanceTime(realertWithin + time.Second)
 		again := s.publisher.alerts()
-		if len(again) != 2 || again[1].alert.Resource != "/a" || again[1].alert.Compliant || again[1].alert.Sequence <= first[0].alert.Sequence {
+		if len(again) != 2 || again[1].alert.Resource != "/a" || again[1].alert.Compliant ||
+			again[1].alert.Sequence <= first[0].alert.Sequence {
 			t.Fatalf("alerts after the restore: %+v", again[1:])
 		}
 		s.receipt(again[1].alert.Sequence)

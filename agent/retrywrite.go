@@ -14,8 +14,8 @@ const (
 	writeRetryMax = 30 * time.Second
 )
 
-// retryWrite repeats write until it succeeds or ctx ends, since nothing may be done that is not on disk. It returns at once if the journal
-// is broken.
+// retryWrite repeats write until it succeeds or ctx ends, since nothing may be done that is not on disk. It returns at
+// once if the journal is broken.
 func (a *Agent) retryWrite(ctx context.Context, write func() error) error {
 	if a.local {
 		return write()

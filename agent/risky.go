@@ -20,7 +20,8 @@ func (a *Agent) recoverTrial(ctx context.Context) error {
 	next, _ := a.journal.Next()
 	id := next.Order.ID
 	last, _ := risky.ReadRecord(a.stateDir)
-	correction := last.Pending() && strings.HasPrefix(last.ID, correctionTrial) && len(a.enforcer.restartsOfTrial(last.ID)) == 0
+	correction := last.Pending() && strings.HasPrefix(last.ID, correctionTrial) &&
+		len(a.enforcer.restartsOfTrial(last.ID)) == 0
 	if correction {
 		id = last.ID
 	}
@@ -40,7 +41,8 @@ func (ex *execution) openTrial(title string) {
 	}
 	var services []string
 	for _, s := range ex.steps {
-		if s.Collection == "services" && (len(s.Restart) > 0 || s.Verb == wire.VerbAct) && !slices.Contains(services, s.Resource) {
+		if s.Collection == "services" && (len(s.Restart) > 0 || s.Verb == wire.VerbAct) &&
+			!slices.Contains(services, s.Resource) {
 			services = append(services, s.Resource)
 		}
 	}

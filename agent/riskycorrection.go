@@ -51,7 +51,8 @@ func (a *Agent) correctRisky(ctx context.Context, repairs []repair) {
 	}
 }
 
-// completeRestarts makes the restarts that a pause or a busy service would postpone: after the trial, nothing would undo their effect.
+// completeRestarts makes the restarts that a pause or a busy service would postpone: after the trial, nothing would
+// undo their effect.
 func (a *Agent) completeRestarts(ctx context.Context, c *riskyCorrection) {
 	for _, service := range a.enforcer.restartsOfTrial(c.ID) {
 		if !c.Pending() || c.failure != "" || ctx.Err() != nil {
@@ -79,10 +80,15 @@ func (a *Agent) endCorrection(ctx context.Context, t *risky.Trial, failure strin
 	return a.endTrial(ctx, t, failure, nil)
 }
 
-// runRepair calls change, which applies want or, without one, restarts a service. For an action, want has its arguments. If the
-// repair has a trial, that records it first.
+// runRepair calls change, which applies want or, without one, restarts a service. For an action, want has its
+// arguments. If the repair has a trial, that records it first.
 func (a *Agent) runRepair(ctx context.Context, r repair, want json.RawMessage, change func(call caller) error) error {
-	call := caller{log: a.log, c: a.collections.Get(r.collection), limit: a.stepTimeout, interruptible: risky.IsAgent(r.collection, r.id)}
+	call := caller{
+		log:           a.log,
+		c:             a.collections.Get(r.collection),
+		limit:         a.stepTimeout,
+		interruptible: risky.IsAgent(r.collection, r.id),
+	}
 	c := r.trial
 	if c == nil {
 		return change(call)
@@ -107,8 +113,8 @@ func (a *Agent) runRepair(ctx context.Context, r repair, want json.RawMessage, c
 	return err
 }
 
-// trialEnded records it if the repairs of a trial were undone. With giveUp they are not attempted again, since each attempt would cut
-// the machine off.
+// trialEnded records it if the repairs of a trial were undone. With giveUp they are not attempted again, since each
+// attempt would cut the machine off.
 func (e *enforcer) trialEnded(trial risky.Record, giveUp bool) {
 	if trial.Report == "" || !strings.HasPrefix(trial.ID, correctionTrial) {
 		return

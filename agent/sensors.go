@@ -51,7 +51,8 @@ func (a *Agent) hostSensor(ctx context.Context, name string) (any, error) {
 	}
 	names := slices.AppendSeq(slices.Collect(maps.Keys(all)), maps.Keys(a.fixedSensors))
 	slices.Sort(names)
-	return nil, fmt.Errorf("%w %q; the sensors of %s are: %s", errUnknownSensor, name, hostCollection, strings.Join(slices.Compact(names), ", "))
+	return nil, fmt.Errorf("%w %q; the sensors of %s are: %s",
+		errUnknownSensor, name, hostCollection, strings.Join(slices.Compact(names), ", "))
 }
 
 // firstNumber returns the first number in a file of /proc.

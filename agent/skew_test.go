@@ -105,7 +105,12 @@ func TestLoginIsRefusedWhenClockIsADayOff(t *testing.T) {
 	s := openState(t, t.TempDir())
 	done := make(chan error, 1)
 	go func() {
-		done <- Enroll(ctx, s, EnrollOptions{Log: slog.New(slog.NewTextHandler(log, nil)), URLs: []string{o.URL}, Token: o.Token, Name: "web1"})
+		done <- Enroll(ctx, s, EnrollOptions{
+			Log:   slog.New(slog.NewTextHandler(log, nil)),
+			URLs:  []string{o.URL},
+			Token: o.Token,
+			Name:  "web1",
+		})
 	}()
 	poll.Until(t, "a log line about the clock", func() bool { return strings.Contains(log.String(), "clock") })
 	cancel()

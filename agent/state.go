@@ -71,7 +71,8 @@ func readKeys(dir string) (k keys, err error) {
 	if err != nil {
 		return k, fmt.Errorf("read the agent's keys: %w", err)
 	}
-	if err := json.Unmarshal(data, &k); err != nil || len(k.Ed25519) != ed25519.SeedSize || (k.Current != nil && len(k.Current) != ed25519.SeedSize) {
+	if err := json.Unmarshal(data, &k); err != nil || len(k.Ed25519) != ed25519.SeedSize ||
+		(k.Current != nil && len(k.Current) != ed25519.SeedSize) {
 		return k, fmt.Errorf("%s is damaged: remove the state directory and enroll this machine again", path)
 	}
 	return k, nil
@@ -138,7 +139,8 @@ func OpenState(dir string) (*State, error) {
 		s.Identity, err = ReadIdentity(dir)
 	}
 	if err == nil && s.Identity != nil && s.Identity.Agent != s.AgentID() {
-		err = fmt.Errorf("%s belongs to agent %s but keys.json to %s: the directory mixes two agents", identityFile, s.Identity.Agent, s.AgentID())
+		err = fmt.Errorf("%s belongs to agent %s but keys.json to %s: the directory mixes two agents",
+			identityFile, s.Identity.Agent, s.AgentID())
 	}
 	if err != nil {
 		_ = lock.Close()
@@ -159,7 +161,9 @@ func clearFormerIdentity(dir string) error {
 	if _, err := os.Lstat(journalFile); errors.Is(err, fs.ErrNotExist) {
 		return nil
 	}
-	for _, name := range []string{keysFile, sealingFile, caFile, expectedFile, policyFile, correctionsFile, contentsDir, journal.FileName} {
+	for _, name := range []string{
+		keysFile, sealingFile, caFile, expectedFile, policyFile, correctionsFile, contentsDir, journal.FileName,
+	} {
 		if err := os.RemoveAll(filepath.Join(dir, name)); err != nil {
 			return fmt.Errorf("delete the files of an earlier enrollment: %w", err)
 		}

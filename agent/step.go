@@ -23,8 +23,8 @@ type stepNote struct {
 	Restarting bool `json:"restarting,omitempty"` // the restart has started
 }
 
-// apply makes a resource as wanted, unless it is already. It then restarts a service if something that it depends on changed. After a
-// crash the whole step is repeated; the note says what the first attempt may have changed.
+// apply makes a resource as wanted, unless it is already. It then restarts a service if something that it depends on
+// changed. After a crash the whole step is repeated; the note says what the first attempt may have changed.
 func (ex *execution) apply(ctx context.Context, call caller, s step, begun *journal.Begun, r *wire.StepResult) error {
 	var note stepNote
 	_, stale := ex.a.enforcer.failedRestart(s.Collection, s.Resource)
@@ -35,7 +35,9 @@ func (ex *execution) apply(ctx context.Context, call caller, s step, begun *jour
 		}
 	} else {
 		if ex.owned.Records(s.num) {
-			if err := call.guard(ctx, "record", func(ctx context.Context) error { return ex.owned.Reach(ctx, s.num) }); err != nil {
+			if err := call.guard(ctx, "record", func(ctx context.Context) error {
+				return ex.owned.Reach(ctx, s.num)
+			}); err != nil {
 				fail(r, err)
 				return nil
 			}
@@ -85,7 +87,9 @@ func wantsRunning(want json.RawMessage) bool {
 
 // restart restarts a service. If the agent died during the restart and its effect cannot be observed, the
 // service is restarted again: that does no harm, whereas running with old settings does.
-func (ex *execution) restart(ctx context.Context, call caller, s step, begun *journal.Begun, note stepNote, r *wire.StepResult) error {
+func (ex *execution) restart(
+	ctx context.Context, call caller, s step, begun *journal.Begun, note stepNote, r *wire.StepResult,
+) error {
 	action := resource.Action{Verb: "restart"}
 	if begun != nil && note.Restarting {
 		if done, err := call.done(ctx, s.Resource, action, begun.At); err == nil && done {
@@ -120,7 +124,8 @@ func (ex *execution) act(ctx context.Context, call caller, s step, begun *journa
 			return nil
 		case err != nil:
 			r.Status = wire.StatusInterrupted
-			r.Error = "interrupted: the agent stopped while this was running, and its effect cannot be observed; run it again if that is safe"
+			r.Error = "interrupted: the agent stopped while this was running, and its effect cannot be observed; " +
+				"run it again if that is safe"
 			if !errors.Is(err, resource.ErrOutcomeUnknown) {
 				r.Error += " (" + err.Error() + ")"
 			}
@@ -182,8 +187,8 @@ func (ex *execution) begin(ctx context.Context, s step, note any) error {
 	return ex.a.retryWrite(ctx, func() error { return ex.a.journal.Begin(ex.order.ID, s.num, time.Now(), raw) })
 }
 
-// loggable returns what the log may say about the error of a collection. Its text may quote a program, which may have printed secrets that
-// only the orchestrator can mask.
+// loggable returns what the log may say about the error of a collection. Its text may quote a program, which may have
+// printed secrets that only the orchestrator can mask.
 func loggable(err error) string {
 	if err == nil {
 		return ""

@@ -49,7 +49,8 @@ type storedBody struct {
 	Catalogs     []string      `json:"catalogs"`
 }
 
-// openStore reads the expectations. A damaged file is renamed and logged; nothing is watched until the orchestrator describes it again.
+// openStore reads the expectations. A damaged file is renamed and logged; nothing is watched until the orchestrator
+// describes it again.
 func openStore(path string, log *slog.Logger) (*store, error) {
 	s := &store{path: path, expected: map[string]map[string]expectation{}}
 	data, err := os.ReadFile(path)
@@ -61,7 +62,8 @@ func openStore(path string, log *slog.Logger) (*store, error) {
 	}
 	body, err := decodeStored(data)
 	if err != nil {
-		log.Error("the file of the watched resources is damaged; it was renamed, and nothing is watched until the host is applied again", "file", path, "error", err)
+		log.Error("the file of the watched resources is damaged; it was renamed, and nothing is watched until the host is "+
+			"applied again", "file", path, "error", err)
 		if err := os.Rename(path, path+".damaged"); err != nil {
 			return nil, fmt.Errorf("rename a damaged file: %w", err)
 		}

@@ -31,12 +31,18 @@ func (s *streams) setHubs(addresses []string) {
 // answerStream serves a request once. A repeat, as after a change of leader, gets the first response.
 func (a *Agent) answerStream(ctx context.Context, req *wire.StreamRequest) wire.Answer {
 	if req == nil || req.Agent != a.identity.Agent {
-		return wire.Answer{Code: wire.RefusedFailed, Text: "the stream is for another agent: the host has got another machine"}
+		return wire.Answer{
+			Code: wire.RefusedFailed,
+			Text: "the stream is for another agent: the host has got another machine",
+		}
 	}
 	s := &a.streams
 	handler := s.handlers[req.Purpose]
 	if handler == nil {
-		return wire.Answer{Code: wire.RefusedUnsupported, Text: fmt.Sprintf("this agent has no streams for %.40q", req.Purpose)}
+		return wire.Answer{
+			Code: wire.RefusedUnsupported,
+			Text: fmt.Sprintf("this agent has no streams for %.40q", req.Purpose),
+		}
 	}
 	call := stream.Call{Request: *req, Proxy: a.proxy}
 	s.mu.Lock()

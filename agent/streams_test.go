@@ -14,10 +14,12 @@ func TestRequestForAStreamReachesItsHandlerOnce(t *testing.T) {
 	var calls []stream.Call
 	a := &Agent{log: slog.New(slog.DiscardHandler), identity: Identity{Agent: "me"}, proxy: "http://proxy:3128"}
 	a.streams.answered = map[string]func() wire.Answer{}
-	a.streams.handlers = map[wire.Purpose]stream.Handler{wire.PurposeLibvirt: func(_ context.Context, call stream.Call) error {
-		calls = append(calls, call)
-		return &stream.Refusal{Code: wire.RefusedForbidden, Text: "no"}
-	}}
+	a.streams.handlers = map[wire.Purpose]stream.Handler{
+		wire.PurposeLibvirt: func(_ context.Context, call stream.Call) error {
+			calls = append(calls, call)
+			return &stream.Refusal{Code: wire.RefusedForbidden, Text: "no"}
+		},
+	}
 	a.streams.setHubs([]string{"hub:5671"})
 	for _, c := range []struct {
 		agent   string

@@ -16,7 +16,8 @@ import (
 	"github.com/muster-hq/muster/internal/atomicfile"
 )
 
-// memberTLS returns the TLS settings of an enrolled agent, or nil to use the system's roots. Each handshake uses the CA that is pinned then.
+// memberTLS returns the TLS settings of an enrolled agent, or nil to use the system's roots. Each handshake uses the CA
+// that is pinned then.
 func memberTLS(dir string, id Identity, now func() time.Time) (*tls.Config, error) {
 	if !id.PinnedCA {
 		return nil, nil
@@ -25,7 +26,9 @@ func memberTLS(dir string, id Identity, now func() time.Time) (*tls.Config, erro
 		return nil, err
 	}
 	return &tls.Config{
-		MinVersion: tls.VersionTLS13, ServerName: bus.ServerName, NextProtos: []string{bus.OrganizationProtocol + id.OrgID},
+		MinVersion:         tls.VersionTLS13,
+		ServerName:         bus.ServerName,
+		NextProtos:         []string{bus.OrganizationProtocol + id.OrgID},
 		InsecureSkipVerify: true, // VerifyConnection verifies
 		VerifyConnection: func(cs tls.ConnectionState) error {
 			cas, err := readCAs(dir)

@@ -80,7 +80,8 @@ func TestAgentFollowsTheCAAndNeverReturnsToAnOldOne(t *testing.T) {
 		t.Errorf("trust on first use does not pin the current CA: %v", err)
 	}
 	old := EnrollOptions{Log: slog.New(slog.DiscardHandler), Token: wire.EnrollToken{ID: "old", CA: cas[0].Fingerprint()}}
-	if err := followToken(t.Context(), &State{Dir: s.dir, Identity: &s.id}, old); err == nil || !strings.Contains(err.Error(), "has replaced") {
+	if err := followToken(t.Context(), &State{Dir: s.dir, Identity: &s.id}, old); err == nil ||
+		!strings.Contains(err.Error(), "has replaced") {
 		t.Errorf("a token from before the rotations: %v", err)
 	}
 }

@@ -61,9 +61,16 @@ type failure struct {
 
 func newWatch(a *Agent, c resource.Collection) *watch {
 	return &watch{
-		a: a, c: c, wake: make(chan struct{}, 1), ids: make(chan struct{}, 1),
-		due: map[string]time.Time{}, held: map[string]int{}, alerts: map[string]alertRate{}, failures: map[string]failure{},
-		settling: map[string]time.Time{}, times: map[string]changeTimes{},
+		a:        a,
+		c:        c,
+		wake:     make(chan struct{}, 1),
+		ids:      make(chan struct{}, 1),
+		due:      map[string]time.Time{},
+		held:     map[string]int{},
+		alerts:   map[string]alertRate{},
+		failures: map[string]failure{},
+		settling: map[string]time.Time{},
+		times:    map[string]changeTimes{},
 	}
 }
 
@@ -94,7 +101,8 @@ func (w *watch) hold(id string) {
 
 // release ends one hold. After the last, id is checked at once, or at the next interval if it has just been checked.
 func (w *watch) release(id string, check bool) {
-	check = check || w.a.journal.LastAlert(w.c.Name(), id) != "" // a new description may end drift without changing the machine
+	// A new description may end drift without changing the machine.
+	check = check || w.a.journal.LastAlert(w.c.Name(), id) != ""
 	w.mu.Lock()
 	defer w.mu.Unlock()
 	w.held[id]--
@@ -255,8 +263,9 @@ func (w *watch) check(ctx context.Context, id string) {
 	w.scheduleCheck(id, next)
 }
 
-// waitsToSettle reports whether a difference is too young to count as drift. While a resource is in a transitional state, it schedules
-// the next check. Moving from one such state to another does not start the time again, so that a crash loop is reported.
+// waitsToSettle reports whether a difference is too young to count as drift. While a resource is in a transitional
+// state, it schedules the next check. Moving from one such state to another does not start the time again, so that a
+// crash loop is reported.
 func (w *watch) waitsToSettle(id string, d resource.Diff) bool {
 	w.mu.Lock()
 	if d.Empty() || d.Settle == 0 {
@@ -273,8 +282,8 @@ func (w *watch) waitsToSettle(id string, d resource.Diff) bool {
 	return lasted < d.Settle
 }
 
-// recordFailure records the error of a check, or nil, and logs it once per text. It returns how much longer the checks must fail
-// before the error is reported.
+// recordFailure records the error of a check, or nil, and logs it once per text. It returns how much longer the checks
+// must fail before the error is reported.
 func (w *watch) recordFailure(id string, err error) (wait time.Duration) {
 	w.mu.Lock()
 	defer w.mu.Unlock()
@@ -289,7 +298,8 @@ func (w *watch) recordFailure(id string, err error) (wait time.Duration) {
 	}
 	w.failures[id] = now
 	if now.text != last.text && !errors.Is(err, resource.ErrUnavailable) {
-		w.a.log.Warn("a watched resource could not be checked", "collection", w.c.Name(), "resource", id, "error", loggable(err))
+		w.a.log.Warn("a watched resource could not be checked", "collection", w.c.Name(),
+			"resource", id, "error", loggable(err))
 	}
 	return failureDelay - time.Since(now.since)
 }
@@ -308,8 +318,12 @@ func (w *watch) forget(id string) {
 func (w *watch) report(ctx context.Context, x expectation, d resource.Diff) error {
 	reported := w.a.journal.LastAlert(x.Collection, x.Resource)
 	alert := wire.Alert{
-		Agent: w.a.identity.Agent, Collection: x.Collection, Resource: x.Resource, Origin: x.Origin,
-		Compliant: d.Empty(), At: time.Now().UTC(),
+		Agent:      w.a.identity.Agent,
+		Collection: x.Collection,
+		Resource:   x.Resource,
+		Origin:     x.Origin,
+		Compliant:  d.Empty(),
+		At:         time.Now().UTC(),
 	}
 	w.a.enforcer.annotate(&alert)
 	digest := ""
@@ -351,7 +365,8 @@ func (w *watch) report(ctx context.Context, x expectation, d resource.Diff) erro
 	w.mu.Unlock()
 	w.updateTimes(x.Resource, (*changeTimes).reported)
 	wakeUp(w.a.outbox.wake)
-	w.a.log.Info("a watched resource changed", "collection", x.Collection, "resource", x.Resource, "compliant", alert.Compliant)
+	w.a.log.Info("a watched resource changed", "collection", x.Collection,
+		"resource", x.Resource, "compliant", alert.Compliant)
 	return nil
 }
 
@@ -424,14 +439,18 @@ func (w *watch) startWatcher(ctx context.Context, watcher resource.Watcher, ids 
 			if time.Since(start) > watchRetryMax {
 				wait = watchRetryMin
 			}
-			w.a.log.Warn("the event source of a collection failed; resources are still checked by timer", "collection", w.c.Name(), "error", loggable(err), "retryIn", wait)
+			w.a.log.Warn("the event source of a collection failed; resources are still checked by timer",
+				"collection", w.c.Name(), "error", loggable(err), "retryIn", wait)
 			if !sleep(ctx, jitter(wait)) {
 				return
 			}
 			w.scheduleChecks(ids, watchOverlap)
 		}
 	})
-	return func() { cancel(); wg.Wait() }
+	return func() {
+		cancel()
+		wg.Wait()
+	}
 }
 
 func (w *watch) watchOnce(ctx context.Context, watcher resource.Watcher, ids []string) (err error) {
@@ -455,8 +474,8 @@ func sleep(ctx context.Context, d time.Duration) bool {
 	}
 }
 
-// jitterInterval returns a random duration between about 3/4 and 5/4 of d. It ends at a multiple of d/20, so that an idle agent wakes
-// once for many checks.
+// jitterInterval returns a random duration between about 3/4 and 5/4 of d. It ends at a multiple of d/20, so that an
+// idle agent wakes once for many checks.
 func jitterInterval(d time.Duration) time.Duration {
 	now := time.Now()
 	return now.Add(d*3/4 + rand.N(d/2+1)).Round(d / 20).Sub(now)

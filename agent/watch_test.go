@@ -49,7 +49,8 @@ func TestDriftIsReportedWithinOneSecond(t *testing.T) {
 		}
 		a := alerts[0].alert
 		if a.Compliant || string(a.Expected) != `{"value":"1"}` || string(a.Observed) != `{"value":"2"}` ||
-			a.Origin != (wire.Origin{Application: "app", Type: "files", Name: "/a"}) || a.Agent != s.id.Agent || a.Sequence == 0 {
+			a.Origin != (wire.Origin{Application: "app", Type: "files", Name: "/a"}) ||
+			a.Agent != s.id.Agent || a.Sequence == 0 {
 			t.Errorf("%+v", a)
 		}
 		if d := alerts[0].at.Sub(at); d > time.Second {
@@ -312,7 +313,8 @@ func TestFailingCheckIsReportedUntilItWorks(t *testing.T) {
 				t.Fatalf("%d alerts after failure %q, want %d", len(alerts), text, i+1)
 			}
 			a := alerts[i].alert
-			if want := `{"error":"` + text + `"}`; (text != "" && (a.Compliant || string(a.Observed) != want)) || (text == "" && !a.Compliant) {
+			if want := `{"error":"` + text + `"}`; (text != "" && (a.Compliant || string(a.Observed) != want)) ||
+				(text == "" && !a.Compliant) {
 				t.Errorf("alert after failure %q: %+v", text, a)
 			}
 			s.receipt(a.Sequence)
@@ -450,7 +452,8 @@ func TestStoreReload(t *testing.T) {
 	}
 	x, ok := st.get("files", "/a")
 	var a, b any
-	if json.Unmarshal(x.Want, &a) != nil || json.Unmarshal(want, &b) != nil || a.(map[string]any)["content"] != b.(map[string]any)["content"] || !ok {
+	if json.Unmarshal(x.Want, &a) != nil || json.Unmarshal(want, &b) != nil ||
+		a.(map[string]any)["content"] != b.(map[string]any)["content"] || !ok {
 		t.Errorf("%v %s", ok, x.Want)
 	}
 	if info, err := os.Stat(path); err != nil || info.Mode().Perm() != 0o600 {

@@ -49,12 +49,13 @@ func (ws *watches) all() map[string]*watch {
 	return maps.Clone(ws.byName)
 }
 
-// checkAfterPreview checks the watched resources that a dry run has compared with other attributes. Some collections learn from each check
-// which files to watch.
+// checkAfterPreview checks the watched resources that a dry run has compared with other attributes. Some collections
+// learn from each check which files to watch.
 func (ws *watches) checkAfterPreview(steps []wire.Step) {
 	all := ws.all()
 	for _, s := range steps {
-		if w := all[s.Collection]; w != nil && len(s.Want) > 0 && !bytes.Equal(s.Want, ws.a.store.want(s.Collection, s.Resource)) {
+		if w := all[s.Collection]; w != nil && len(s.Want) > 0 &&
+			!bytes.Equal(s.Want, ws.a.store.want(s.Collection, s.Resource)) {
 			w.scheduleCheck(s.Resource, 0)
 		}
 	}
@@ -107,5 +108,7 @@ const accountsDelay = time.Second
 
 // namesAccount reports whether a resource may name a user or a group.
 func namesAccount(x expectation) bool {
-	return slices.ContainsFunc([]string{`"owner":`, `"group":`, `"groups":`, `"user":`}, func(name string) bool { return bytes.Contains(x.Want, []byte(name)) })
+	return slices.ContainsFunc([]string{`"owner":`, `"group":`, `"groups":`, `"user":`}, func(name string) bool {
+		return bytes.Contains(x.Want, []byte(name))
+	})
 }

@@ -16,39 +16,72 @@ const sessionLife = 12 * time.Hour
 func accountEndpoints() map[string]endpoint {
 	return map[string]endpoint{
 		"account.verify": {secrets: holdsSecrets, audit: auditsItself, takesCode: true, run: verifyAccount},
-		"account.show": {secrets: noSecrets, read: withCaller(func(c *call, r state.Reader, user *model.UserRow) (any, error) {
-			_, codes := account.TOTP(r, user.ID)
-			doc := spec.Account{User: account.UserDoc(user), TOTP: codes, Rights: c.caller.rights(r), Suspended: c.caller.suspensions(r)}
-			if session := c.caller.session; session != nil {
-				doc.Session = true
-				doc.SessionExpires = model.FormatTime(session.Expires)
-			}
-			return doc, nil
-		})},
-		"account.sessions.create": {body: smallBody, secrets: holdsSecrets, audit: auditsItself, takesCode: true, creates: true, run: withBody(createSession)},
-		"account.sessions.list": {secrets: noSecrets, read: withCaller(func(c *call, r state.Reader, user *model.UserRow) (any, error) {
-			docs := account.Sessions(r, user.ID)
-			for i := range docs {
-				docs[i].Current = c.caller.session != nil && docs[i].UUID == c.caller.session.ID
-			}
-			return list(docs), nil
-		})},
+		"account.show": {
+			secrets: noSecrets,
+			read: withCaller(func(c *call, r state.Reader, user *model.UserRow) (any, error) {
+				_, codes := account.TOTP(r, user.ID)
+				doc := spec.Account{
+					User:      account.UserDoc(user),
+					TOTP:      codes,
+					Rights:    c.caller.rights(r),
+					Suspended: c.caller.suspensions(r),
+				}
+				if session := c.caller.session; session != nil {
+					doc.Session = true
+					doc.SessionExpires = model.FormatTime(session.Expires)
+				}
+				return doc, nil
+			}),
+		},
+		"account.sessions.create": {
+			body:      smallBody,
+			secrets:   holdsSecrets,
+			audit:     auditsItself,
+			takesCode: true,
+			creates:   true,
+			run:       withBody(createSession),
+		},
+		"account.sessions.list": {
+			secrets: noSecrets,
+			read: withCaller(func(c *call, r state.Reader, user *model.UserRow) (any, error) {
+				docs := account.Sessions(r, user.ID)
+				for i := range docs {
+					docs[i].Current = c.caller.session != nil && docs[i].UUID == c.caller.session.ID
+				}
+				return list(docs), nil
+			}),
+		},
 		"account.sessions.delete": {secrets: noSecrets, write: withCaller(deleteSession)},
 
-		"account.totp.begin": {secrets: holdsSecrets, prepare: confirmPassword, write: withCaller(func(_ *call, tx *state.Tx, user *model.UserRow) (any, error) {
-			secret, err := account.BeginTOTP(tx, user.ID)
-			return spec.TOTPSecret{Secret: auth.TOTPSecret(secret), URI: auth.TOTPURI(secret, user.Username)}, err
-		})},
-		"account.totp.confirm": {body: smallBody, secrets: noSecrets, write: withCaller(withBody(func(c *call, tx *state.Tx, user *model.UserRow, doc spec.TOTPCode) (any, error) {
-			return done{true}, account.ConfirmTOTP(tx, user.ID, doc.Code, codeStep(tx))
-		}))},
+		"account.totp.begin": {
+			secrets: holdsSecrets,
+			prepare: confirmPassword,
+			write: withCaller(func(_ *call, tx *state.Tx, user *model.UserRow) (any, error) {
+				secret, err := account.BeginTOTP(tx, user.ID)
+				return spec.TOTPSecret{Secret: auth.TOTPSecret(secret), URI: auth.TOTPURI(secret, user.Username)}, err
+			}),
+		},
+		"account.totp.confirm": {
+			body:    smallBody,
+			secrets: noSecrets,
+			write: withCaller(withBody(func(c *call, tx *state.Tx, user *model.UserRow, doc spec.TOTPCode) (any, error) {
+				return done{true}, account.ConfirmTOTP(tx, user.ID, doc.Code, codeStep(tx))
+			})),
+		},
 		// It needs a code, so that nobody who finds an open session can turn one-time codes off.
-		"account.totp.delete": {secrets: noSecrets, prepare: confirmPassword, write: withCaller(func(c *call, tx *state.Tx, user *model.UserRow) (any, error) {
-			if _, on := account.TOTP(tx, user.ID); on && account.UseCode(tx, user.ID, c.req.Header.Get(spec.HeaderTOTP), codeStep(tx)) != nil {
-				return nil, model.Errorf(model.Forbidden, "send the current one-time code in %s to turn them off; an administrator of the site can do that without a code", spec.HeaderTOTP)
-			}
-			return nil, account.EndTOTP(tx, user.ID)
-		})},
+		"account.totp.delete": {
+			secrets: noSecrets,
+			prepare: confirmPassword,
+			write: withCaller(func(c *call, tx *state.Tx, user *model.UserRow) (any, error) {
+				if _, on := account.TOTP(tx, user.ID); on &&
+					account.UseCode(tx, user.ID, c.req.Header.Get(spec.HeaderTOTP), codeStep(tx)) != nil {
+					return nil, model.Errorf(model.Forbidden,
+						"send the current one-time code in %s to turn them off; "+
+							"an administrator of the site can do that without a code", spec.HeaderTOTP)
+				}
+				return nil, account.EndTOTP(tx, user.ID)
+			}),
+		},
 
 		"account.signin_code": {secrets: holdsSecrets, write: withCaller(createSignInCode)},
 		"login.show":          {secrets: noSecrets, run: showLoginMethods},
@@ -57,9 +90,13 @@ func accountEndpoints() map[string]endpoint {
 		"account.register": {body: smallBody, secrets: noSecrets, audit: auditsItself, run: register},
 		"account.confirm":  {body: smallBody, secrets: noSecrets, audit: auditsItself, run: withBody(confirmAccount)},
 
-		"loginkeys.rotate": {site: true, secrets: noSecrets, write: func(_ *call, tx *state.Tx, _ scope) (any, error) {
-			return done{true}, account.RotateLoginKeys(tx)
-		}},
+		"loginkeys.rotate": {
+			site:    true,
+			secrets: noSecrets,
+			write: func(_ *call, tx *state.Tx, _ scope) (any, error) {
+				return done{true}, account.RotateLoginKeys(tx)
+			},
+		},
 	}
 }
 
@@ -76,8 +113,8 @@ func (c *call) requireUser() (*model.UserRow, error) {
 	return c.caller.user, nil
 }
 
-// verifyAccount answers the published client (contract section 1.2). It returns a JWT if a one-time code was sent with the password,
-// else the caller's name.
+// verifyAccount answers the published client (contract section 1.2). It returns a JWT if a one-time code was sent with
+// the password, else the caller's name.
 func verifyAccount(c *call, _ *state.View, _ scope) (any, error) {
 	if c.req.Header.Get(spec.HeaderTOTP) == "" || c.caller.session != nil {
 		return spec.Verification{Username: c.caller.name}, nil
@@ -97,7 +134,8 @@ func (c *call) openSession(kind, description string, life time.Duration) (*model
 	}
 	code := c.req.Header.Get(spec.HeaderTOTP)
 	if code != "" && !c.caller.hasCodes {
-		return nil, "", model.Errorf(model.Unauthenticated, "this account has no one-time codes: leave %s out, or set codes up first", spec.HeaderTOTP)
+		return nil, "", model.Errorf(model.Unauthenticated,
+			"this account has no one-time codes: leave %s out, or set codes up first", spec.HeaderTOTP)
 	}
 	var attempt *auth.Attempt
 	if code != "" {
@@ -111,7 +149,9 @@ func (c *call) openSession(kind, description string, life time.Duration) (*model
 }
 
 // newSession stores a session of a user and signs its token.
-func (c *call) newSession(user *model.UserRow, kind, description, code string, life time.Duration) (row *model.SessionRow, token string, err error) {
+func (c *call) newSession(
+	user *model.UserRow, kind, description, code string, life time.Duration,
+) (row *model.SessionRow, token string, err error) {
 	var key model.LoginKey
 	err = c.srv.cfg.Store.Update(c.req.Context(), func(tx *state.Tx) (err error) {
 		tx.SetActor(user.Username)

@@ -63,7 +63,8 @@ func (s *site) code(user string, steps int) string {
 		s.t.Fatalf("%s has no one-time codes", user)
 	}
 	at := s.db.Local().Now().Add(time.Duration(steps) * 30 * time.Second)
-	// RFC 4226 section 5.3 over the steps of RFC 6238, implemented again here, so that an error in the server's code is found.
+	// RFC 4226 section 5.3 over the steps of RFC 6238, implemented again here, so that an error in the server's code is
+	// found.
 	mac := hmac.New(sha1.New, row.Secret)
 	_, _ = mac.Write(binary.BigEndian.AppendUint64(nil, uint64(at.Unix()/30)))
 	sum := mac.Sum(nil)
@@ -75,7 +76,8 @@ func (s *site) code(user string, steps int) string {
 func (s *site) totp(user string) {
 	s.t.Helper()
 	with := []string{"Authorization", basicAuth(user, user+"-password")}
-	if a := s.raw("POST", "/account/totp", "", with...); a.status != 200 || !strings.Contains(a.body, "otpauth://totp/Muster:"+user) {
+	if a := s.raw("POST", "/account/totp", "", with...); a.status != 200 ||
+		!strings.Contains(a.body, "otpauth://totp/Muster:"+user) {
 		s.t.Fatalf("begin: %d %s", a.status, a.body)
 	}
 	if a := s.raw("PUT", "/account/totp/_confirm", `{"code": "`+s.code(user, 0)+`"}`, with...); a.status != 200 {
@@ -92,7 +94,8 @@ func TestPublishedTOTP(t *testing.T) {
 	s.user("anna", "users", "acme")
 	s.totp("anna")
 	basic := basicAuth("anna", "anna-password")
-	if a := s.raw("GET", "/organizations/acme", "", "Authorization", basic); a.status != 401 || !strings.Contains(a.errors(t), "one-time code is needed") {
+	if a := s.raw("GET", "/organizations/acme", "", "Authorization", basic); a.status != 401 ||
+		!strings.Contains(a.errors(t), "one-time code is needed") {
 		t.Fatalf("the password alone: %d %s", a.status, a.body)
 	}
 	verify := func(code string) answer {
@@ -114,7 +117,8 @@ func TestPublishedTOTP(t *testing.T) {
 	if a := verify(code); a.status != 401 {
 		t.Errorf("the same code again: %d %s", a.status, a.body)
 	}
-	if a := s.raw("GET", "/organizations/acme", "", "Authorization", basic, "X-Comodit-Totptoken", s.code("anna", 1)); a.status != 401 {
+	if a := s.raw("GET", "/organizations/acme", "", "Authorization", basic,
+		"X-Comodit-Totptoken", s.code("anna", 1)); a.status != 401 {
 		t.Errorf("a code where none is taken: %d %s", a.status, a.body)
 	}
 	jwt := []string{"Authorization", "", "X-Comodit-Jwttoken", got.JWT}
@@ -155,12 +159,14 @@ func TestCodesEnd(t *testing.T) {
 	now.add(30 * time.Second)
 	s.tick()
 	token := s.login("anna", "X-ComodIT-TotpToken", s.code("anna", 0))
-	if a := s.raw("DELETE", "/account/totp", "", "Authorization", "", "X-ComodIT-JwtToken", token, "X-Muster-Password", "anna-password"); a.status != 403 {
+	if a := s.raw("DELETE", "/account/totp", "", "Authorization", "", "X-ComodIT-JwtToken", token,
+		"X-Muster-Password", "anna-password"); a.status != 403 {
 		t.Errorf("without a code: %d %s", a.status, a.body)
 	}
 	now.add(30 * time.Second)
 	s.tick()
-	if a := s.raw("DELETE", "/account/totp", "", "Authorization", "", "X-ComodIT-JwtToken", token, "X-Muster-Password", "anna-password",
+	if a := s.raw("DELETE", "/account/totp", "", "Authorization", "", "X-ComodIT-JwtToken",
+		token, "X-Muster-Password", "anna-password",
 		"X-ComodIT-TotpToken", s.code("anna", 0)); a.status != 204 {
 		t.Errorf("with a code: %d %s", a.status, a.body)
 	}
@@ -168,10 +174,12 @@ func TestCodesEnd(t *testing.T) {
 	if a := s.raw("DELETE", "/users/anna/totp", ""); a.status != 204 {
 		t.Errorf("by an administrator: %d %s", a.status, a.body)
 	}
-	if a := s.raw("GET", "/account", "", "Authorization", basicAuth("anna", "anna-password")); a.status != 200 || !strings.Contains(a.body, `"totp":false`) {
+	if a := s.raw("GET", "/account", "", "Authorization", basicAuth("anna", "anna-password")); a.status != 200 ||
+		!strings.Contains(a.body, `"totp":false`) {
 		t.Errorf("the password alone: %d %s", a.status, a.body)
 	}
-	if a := s.raw("GET", "/account/_verify", "", "Authorization", basicAuth("anna", "anna-password"), "X-ComodIT-TotpToken", "123456"); a.status != 401 {
+	if a := s.raw("GET", "/account/_verify", "", "Authorization", basicAuth("anna", "anna-password"),
+		"X-ComodIT-TotpToken", "123456"); a.status != 401 {
 		t.Errorf("a code without codes: %d %s", a.status, a.body)
 	}
 }
@@ -179,7 +187,8 @@ func TestCodesEnd(t *testing.T) {
 // login creates a session and returns its token.
 func (s *site) login(user string, headers ...string) string {
 	s.t.Helper()
-	a := s.raw("POST", "/account/sessions/", `{"description": "a test"}`, append([]string{"Authorization", basicAuth(user, user+"-password")}, headers...)...)
+	a := s.raw("POST", "/account/sessions/", `{"description": "a test"}`,
+		append([]string{"Authorization", basicAuth(user, user+"-password")}, headers...)...)
 	var got model.Session
 	if err := json.Unmarshal([]byte(a.body), &got); a.status != 201 || err != nil || got.Token == "" {
 		s.t.Fatalf("log in: %d %s", a.status, a.body)
@@ -230,7 +239,8 @@ func TestSessionsAreListedAndRevoked(t *testing.T) {
 	if a := s.raw("PUT", "/users/anna/password", `{"password": "another one"}`, with(three)...); a.status != 403 {
 		t.Errorf("another password in a session, without the old one: %d %s", a.status, a.body)
 	}
-	if a := s.raw("PUT", "/users/anna/password", `{"password": "another one", "current": "anna-password"}`, with(three)...); a.status != 200 {
+	if a := s.raw("PUT", "/users/anna/password", `{"password": "another one", "current": "anna-password"}`,
+		with(three)...); a.status != 200 {
 		t.Errorf("another password: %d %s", a.status, a.body)
 	}
 	if a := s.raw("GET", "/organizations/acme", "", with(three)...); a.status != 401 {
@@ -257,7 +267,8 @@ func TestBrowserSession(t *testing.T) {
 	for _, public := range []string{"", "https://muster.example.org"} {
 		s := newSite(t, func(c *api.Config) { c.Login.PublicURL = public }).seed()
 		s.user("anna", "users", "acme")
-		a := s.raw("POST", "/account/sessions/", `{"cookie": true, "expires": "1h"}`, "Authorization", basicAuth("anna", "anna-password"))
+		a := s.raw("POST", "/account/sessions/", `{"cookie": true, "expires": "1h"}`,
+			"Authorization", basicAuth("anna", "anna-password"))
 		cookies := (&http.Response{Header: a.header}).Cookies()
 		if a.status != 201 || strings.Contains(a.body, `"token"`) || len(cookies) != 1 {
 			t.Fatalf("log in: %d %s %v", a.status, a.body, cookies)
@@ -268,7 +279,8 @@ func TestBrowserSession(t *testing.T) {
 			t.Errorf("cookie %+v", c)
 		}
 		send := func(method, path, body string, headers ...string) int {
-			return s.raw(method, path, body, append([]string{"Authorization", "", "Cookie", c.Name + "=" + c.Value}, headers...)...).status
+			return s.raw(method, path, body,
+				append([]string{"Authorization", "", "Cookie", c.Name + "=" + c.Value}, headers...)...).status
 		}
 		env := "/organizations/acme/environments/Dev"
 		for _, x := range []struct {
@@ -313,7 +325,11 @@ func TestNewPasswordHoldsOnEveryNode(t *testing.T) {
 			t.Fatalf("%d", got)
 		}
 	}
-	s.call(s.admin, client.Op{Name: "users.password", Params: map[string]string{"name": "anna"}, Body: map[string]string{"password": "another one"}}, nil)
+	s.call(s.admin, client.Op{
+		Name:   "users.password",
+		Params: map[string]string{"name": "anna"},
+		Body:   map[string]string{"password": "another one"},
+	}, nil)
 	for _, url := range []string{s.url, second} {
 		old := get(url, "anna-password")
 		now := get(url, "another one")
@@ -332,12 +348,14 @@ func TestInvitationsByRole(t *testing.T) {
 	as := func(user, method, path, body string) answer {
 		return s.raw(method, path, body, "Authorization", basicAuth(user, user+"-password"))
 	}
-	if a := as("edna", "PUT", "/organizations/acme/environments/Dev/groups/users", `{"users": [{"username": "newt"}]}`); a.status != 200 || !strings.Contains(a.body, `"invited":true`) {
+	if a := as("edna", "PUT", "/organizations/acme/environments/Dev/groups/users",
+		`{"users": [{"username": "newt"}]}`); a.status != 200 || !strings.Contains(a.body, `"invited":true`) {
 		t.Fatalf("invite: %d %s", a.status, a.body)
 	}
 	var l struct{ Items []model.Invitation }
 	a := as("boss", "GET", "/organizations/acme/invitations/", "")
-	if err := json.Unmarshal([]byte(a.body), &l); err != nil || len(l.Items) != 1 || l.Items[0].Username != "newt" || l.Items[0].By != "edna" {
+	if err := json.Unmarshal([]byte(a.body), &l); err != nil || len(l.Items) != 1 ||
+		l.Items[0].Username != "newt" || l.Items[0].By != "edna" {
 		t.Fatalf("list: %d %s", a.status, a.body)
 	}
 	confirm := "/organizations/acme/invitations/" + l.Items[0].UUID + "/_confirm"
@@ -356,7 +374,8 @@ func TestInvitationsByRole(t *testing.T) {
 	if a := as("boss", "PUT", confirm, ""); a.status != 409 {
 		t.Errorf("before it is accepted: %d %s", a.status, a.body)
 	}
-	if a := as("newt", "PUT", "/account/invitations/acme/_accept", ""); a.status != 200 || !strings.Contains(a.body, `"accepted":true`) {
+	if a := as("newt", "PUT", "/account/invitations/acme/_accept", ""); a.status != 200 ||
+		!strings.Contains(a.body, `"accepted":true`) {
 		t.Errorf("accept: %d %s", a.status, a.body)
 	}
 	if a := as("newt", "GET", "/organizations/acme/environments/Dev", ""); a.status != 404 {
@@ -382,14 +401,35 @@ func TestArchitects(t *testing.T) {
 		want model.Code
 	}{
 		{client.Op{Name: "applications.update", Params: app, Body: map[string]any{"description": "d"}}, ""},
-		{client.Op{Name: "applications.create", Params: map[string]string{"org": "acme"}, Body: map[string]any{"name": "more"}}, ""},
+		{client.Op{
+			Name:   "applications.create",
+			Params: map[string]string{"org": "acme"},
+			Body:   map[string]any{"name": "more"},
+		}, ""},
 		{client.Op{Name: "hosts.show", Params: host()}, ""},
 		{client.Op{Name: "hosts.update", Params: host(), Body: map[string]any{"description": "d"}}, model.Forbidden},
-		{client.Op{Name: "host.applications.create", Params: host(), Body: map[string]any{"application": "web"}}, model.Forbidden},
+		{client.Op{
+			Name:   "host.applications.create",
+			Params: host(),
+			Body:   map[string]any{"application": "web"},
+		}, model.Forbidden},
 		{client.Op{Name: "environments.update", Params: env, Body: map[string]any{"description": "d"}}, model.Forbidden},
-		{client.Op{Name: "environments.create", Params: map[string]string{"org": "acme"}, Body: map[string]any{"name": "x"}}, model.Forbidden},
-		{client.Op{Name: "settings.create", Level: "environment", Params: env, Body: map[string]any{"key": "k", "value": 1}}, model.Forbidden},
-		{client.Op{Name: "groups.update", Params: map[string]string{"org": "acme", "group": "users"}, Body: map[string]any{"users": []any{}}}, model.Forbidden},
+		{client.Op{
+			Name:   "environments.create",
+			Params: map[string]string{"org": "acme"},
+			Body:   map[string]any{"name": "x"},
+		}, model.Forbidden},
+		{client.Op{
+			Name:   "settings.create",
+			Level:  "environment",
+			Params: env,
+			Body:   map[string]any{"key": "k", "value": 1},
+		}, model.Forbidden},
+		{client.Op{
+			Name:   "groups.update",
+			Params: map[string]string{"org": "acme", "group": "users"},
+			Body:   map[string]any{"users": []any{}},
+		}, model.Forbidden},
 		{client.Op{Name: "invitations.list", Params: map[string]string{"org": "acme"}}, model.Forbidden},
 	} {
 		if err := archie.Call(t.Context(), c.op, nil); model.CodeOf(err) != c.want {
@@ -403,8 +443,11 @@ func TestKeyLastUse(t *testing.T) {
 	t.Parallel()
 	s := newSite(t).seed()
 	var key model.ApplicationKey
-	s.call(s.admin, client.Op{Name: "applicationkeys.create", Params: map[string]string{"org": "acme"},
-		Body: map[string]any{"name": "ci", "method": "TOKEN", "group": "readonly"}}, &key)
+	s.call(s.admin, client.Op{
+		Name:   "applicationkeys.create",
+		Params: map[string]string{"org": "acme"},
+		Body:   map[string]any{"name": "ci", "method": "TOKEN", "group": "readonly"},
+	}, &key)
 	s.used("acme", "ci", key.Token)
 	before := s.db.Local().Index()
 	for range 20 {

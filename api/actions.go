@@ -18,7 +18,13 @@ import (
 
 func actionEndpoints() map[string]endpoint {
 	all := map[string]endpoint{
-		"rollouts.start":     {need: auth.SeeName, secrets: noSecrets, body: largeBody, dryRunField: true, write: withBody(runAction)},
+		"rollouts.start": {
+			need:        auth.SeeName,
+			secrets:     noSecrets,
+			body:        largeBody,
+			dryRunField: true,
+			write:       withBody(runAction),
+		},
 		"host.timeline.show": {need: auth.Read, secrets: noSecrets, outlivesHost: true, read: showTimeline},
 		"host.enforcement.show": reading(auth.Read, noSecrets, func(c *call, r state.Reader, at scope) (any, error) {
 			return agents.Enforcement(r, at.host, c.query.Get("resources") != "false"), nil
@@ -63,7 +69,9 @@ func hostActionEndpoint(action rollout.Action, route rollout.Route) endpoint {
 	if route.Body {
 		return changing(needOf(action.Right), noSecrets, withBody(do))
 	}
-	e := acting(needOf(action.Right), noSecrets, func(c *call, tx *state.Tx, at scope) (any, error) { return do(c, tx, at, c.urlArguments(action.Name)) })
+	e := acting(needOf(action.Right), noSecrets, func(c *call, tx *state.Tx, at scope) (any, error) {
+		return do(c, tx, at, c.urlArguments(action.Name))
+	})
 	if action.Name == "provision" || action.Name == "destroy" {
 		e.prepare = func(c *call) error { return checkMachineAction(c, action.Name) }
 	}
@@ -73,11 +81,18 @@ func hostActionEndpoint(action rollout.Action, route rollout.Route) endpoint {
 // urlArguments returns the arguments of an action that are in the path and the query.
 func (c *call) urlArguments(action string) model.HostAction {
 	a := model.HostAction{
-		Application: c.params["app"], Handler: c.params["handler"], Name: cmp.Or(c.params["svc"], c.params["pkg"], c.params["file"]),
-		Release: c.query.Get("release"), For: c.query.Get("trial"),
+		Application: c.params["app"],
+		Handler:     c.params["handler"],
+		Name:        cmp.Or(c.params["svc"], c.params["pkg"], c.params["file"]),
+		Release:     c.query.Get("release"),
+		For:         c.query.Get("trial"),
 	}
 	if file, ok := c.params["file"]; ok {
-		a.Resource = model.Origin{Application: a.Application, Type: cmp.Or(c.params["type"], model.TypeFiles), Name: file}.ID()
+		a.Resource = model.Origin{
+			Application: a.Application,
+			Type:        cmp.Or(c.params["type"], model.TypeFiles),
+			Name:        file,
+		}.ID()
 	} else if action == "reapply-drift" {
 		a.Resource = c.query.Get("resource")
 	}
@@ -88,7 +103,9 @@ func (c *call) urlArguments(action string) model.HostAction {
 func (c *call) actionResponse(tx *state.Tx, at scope, action string, result any) (any, error) {
 	change, queues := result.(*model.Change)
 	switch action {
-	case "handler": // the client compares the response with the keys of changes, so it has no quotes and no newline (contract section 2.1)
+	case "handler":
+		// The client compares the response with the keys of changes, so it has no quotes and no newline (contract section
+		// 2.1).
 		if change == nil {
 			return text("nothing-to-do"), nil
 		}
@@ -121,14 +138,20 @@ func (c *call) actionResponse(tx *state.Tx, at scope, action string, result any)
 }
 
 func (c *call) world() rollout.World {
-	return rollout.World{May: ActorMay, Select: selectFor(c.srv.cfg.Fleet), Driver: c.srv.cfg.Machines.Driver, AgentBinary: c.srv.cfg.AgentBinary}
+	return rollout.World{
+		May:         ActorMay,
+		Select:      selectFor(c.srv.cfg.Fleet),
+		Driver:      c.srv.cfg.Machines.Driver,
+		AgentBinary: c.srv.cfg.AgentBinary,
+	}
 }
 
 // runAction begins an action on a selection, if the caller may do it on each of its hosts.
 func runAction(c *call, tx *state.Tx, at scope, req model.ActionRequest) (any, error) {
 	for _, name := range []string{"waves", "batch", "max_failures", "maxFailures", "canary", "check", "soak"} {
 		if model.Sends(c.body, name) { // ignoring it would reach all hosts at once
-			return nil, model.Errorf(model.Invalid, "%s: give batch, max_failures, canary, check and soak as parameters of the URL, not in the body", name)
+			return nil, model.Errorf(model.Invalid,
+				"%s: give batch, max_failures, canary, check and soak as parameters of the URL, not in the body", name)
 		}
 	}
 	view := tx.Before()
@@ -141,9 +164,12 @@ func runAction(c *call, tx *state.Tx, at scope, req model.ActionRequest) (any, e
 	}
 	bare := selected.BareWords && req.Hosts == nil
 	if bare && !req.Yes && !tx.IsDryRun() {
-		return nil, &orchestrate.InUseError{Hosts: hosts, Refused: model.Errorf(model.Invalid,
-			`q has bare words, which match parts of names, a value that matches nothing, or an exclusion that may miss its hosts%s: send "yes": true if these %d hosts are meant`,
-			inParentheses(selected.Warnings), len(hosts))}
+		return nil, &orchestrate.InUseError{
+			Hosts: hosts,
+			Refused: model.Errorf(model.Invalid,
+				`q has bare words, which match parts of names, a value that matches nothing, or an exclusion that may miss its hosts%s: send "yes": true if these %d hosts are meant`,
+				inParentheses(selected.Warnings), len(hosts)),
+		}
 	}
 	doc, err := c.startAction(tx, at, req, hosts)
 	c.selection.Warnings = selected.Warnings
@@ -163,8 +189,10 @@ func (c *call) startAction(tx *state.Tx, at scope, req model.ActionRequest, host
 	}
 	waves.Author = c.caller.jobActor()
 	state.Admit(tx, at.org.ID)
-	if req.Action == "install" && isOnlyInLibrary(view, at, req.Application) { // actions are tried on the state before this write
-		return nil, model.Errorf(model.Invalid, "only the library has the application %q: add it first, with muster application library add %[1]s", req.Application)
+	// actions are tried on the state before this write
+	if req.Action == "install" && isOnlyInLibrary(view, at, req.Application) {
+		return nil, model.Errorf(model.Invalid,
+			"only the library has the application %q: add it first, with muster application library add %[1]s", req.Application)
 	}
 	if c.rollout, c.selection, err = c.world().Start(tx, at.org.ID, req, hosts, waves); err != nil {
 		return nil, err
@@ -174,9 +202,12 @@ func (c *call) startAction(tx *state.Tx, at scope, req model.ActionRequest, host
 }
 
 // actionHosts returns the hosts of a request, and the selection of its q. Error: Invalid, also if there are none.
-func (c *call) actionHosts(view *state.View, at scope, req model.ActionRequest) (hosts []*model.HostRow, selected *fleet.Selection, err error) {
+func (c *call) actionHosts(
+	view *state.View, at scope, req model.ActionRequest,
+) (hosts []*model.HostRow, selected *fleet.Selection, err error) {
 	if strings.TrimSpace(req.Q) == "" && len(req.Hosts) == 0 {
-		return nil, nil, model.Errorf(model.Invalid, `which hosts? give a selector in q, or their names in hosts; "*" selects all`)
+		return nil, nil, model.Errorf(model.Invalid,
+			`which hosts? give a selector in q, or their names in hosts; "*" selects all`)
 	}
 	named := map[string]bool{}
 	for _, name := range req.Hosts {
@@ -221,8 +252,11 @@ func (at scope) mayActOnAll(r state.Reader, hosts []*model.HostRow, a *model.Hos
 		if def.Right == model.RightExecute {
 			what = "seeing the secrets of, and so running commands on,"
 		}
-		return &orchestrate.InUseError{Hosts: refused, Refused: model.Errorf(model.Forbidden,
-			"your groups do not allow %s %d of the %d hosts: leave them out of the selection", what, len(refused), len(hosts))}
+		return &orchestrate.InUseError{
+			Hosts: refused,
+			Refused: model.Errorf(model.Forbidden,
+				"your groups do not allow %s %d of the %d hosts: leave them out of the selection", what, len(refused), len(hosts)),
+		}
 	}
 	for _, h := range hosts {
 		if err := at.mayAct(r, h, a); err != nil {

@@ -73,7 +73,8 @@ func TestWebInterfaceAndContractListTheDefinedActions(t *testing.T) {
 		file, from, to, item string
 		want, elsewhere      []string
 	}{
-		{dialogs, "const actions = {", "\n};", `(?m)^  "?([a-z-]+)"?: \{`, names, []string{"configure", "unset", "service", "package", "revoke"}},
+		{dialogs, "const actions = {", "\n};", `(?m)^  "?([a-z-]+)"?: \{`, names,
+			[]string{"configure", "unset", "service", "package", "revoke"}},
 		{dialogs, "const powerVerbs = [", "];", `value: "(\w+)"`, power, nil},
 		{"ui/static/screens/jobs.js", "const actions = {", "};", `(\w+): "`, comodit, nil},
 		{"../docs/reference/api-contract.md", "| action | fields", "\n*", "(?m)(?:^  \\||[,;]) `([a-z-]+)`", names, nil},

@@ -44,8 +44,10 @@ func TestActionsArePlannedAndCheckedFirst(t *testing.T) {
 	set := `{"q": "*", "action": "set", "application": "web", "key": "port", "value": "81"}`
 	w.play([]exchange{
 		{"POST", runOnHosts + "?dry_run=true", set, 200, `"groups":[{"hosts":["Dev/h00","Dev/h01","Dev/h02"],"changes"`},
-		{"POST", runOnHosts, `{"dry_run": true, ` + set[1:], 200, `"skipped":[{"hosts":["Dev/web1"],"reason":"the application is not installed"`},
-		{"POST", runOnHosts, `{"dry_run": true, "q": "name:h00,h0l", "action": "reapply"}`, 200, `"warnings":["name:h0l matches no host"]`},
+		{"POST", runOnHosts, `{"dry_run": true, ` + set[1:], 200,
+			`"skipped":[{"hosts":["Dev/web1"],"reason":"the application is not installed"`},
+		{"POST", runOnHosts, `{"dry_run": true, "q": "name:h00,h0l", "action": "reapply"}`, 200,
+			`"warnings":["name:h0l matches no host"]`},
 		{"POST", runOnHosts + "?canary=web1", set, 400, "would be skipped"},
 	})
 	for body, want := range map[string]string{
@@ -113,7 +115,10 @@ func TestListOfChangesFiltersPagesAndForgets(t *testing.T) {
 		t.Helper()
 		var page spec.List[model.Rollout]
 		a := w.raw("GET", inAcme+"/rollouts/?"+query, "")
-		if json.Unmarshal([]byte(a.body), &page) != nil || !slices.EqualFunc(page.Items, want, func(ro model.Rollout, text string) bool { return ro.Description == text }) {
+		if json.Unmarshal([]byte(a.body), &page) != nil ||
+			!slices.EqualFunc(page.Items, want, func(ro model.Rollout, text string) bool {
+				return ro.Description == text
+			}) {
 			t.Errorf("%s: %s, want %q", query, a.body, want)
 		}
 		return page.Cursor

@@ -15,7 +15,8 @@ import (
 type callKey struct{}
 
 // errNotAdmitted is the internal error for expensive work that no request has a turn for.
-var errNotAdmitted = errors.New("expensive work without an admission: use the request's context, and a view that was given to the handler")
+var errNotAdmitted = errors.New(
+	"expensive work without an admission: use the request's context, and a view that was given to the handler")
 
 // callOf returns the request that a context belongs to, or nil.
 func callOf(ctx context.Context) *call {
@@ -114,11 +115,19 @@ func fromPlatform[T any](ctx context.Context, ask func() (T, error)) (result T, 
 	return result, err
 }
 
-// admittedPlatforms asks platforms in turns. It does not embed them, so a new method does not compile until it has a wrapper.
+// admittedPlatforms asks platforms in turns. It does not embed them, so a new method does not compile until it has a
+// wrapper.
 type admittedPlatforms struct{ platforms Platforms }
 
 // Test implements Platforms.
-func (a admittedPlatforms) Test(ctx context.Context, r state.Reader, orgID string, doc model.Platform, admin bool, manages orchestrate.Manages) error {
+func (a admittedPlatforms) Test(
+	ctx context.Context,
+	r state.Reader,
+	orgID string,
+	doc model.Platform,
+	admin bool,
+	manages orchestrate.Manages,
+) error {
 	return onPlatform(ctx, func() error { return a.platforms.Test(ctx, r, orgID, doc, admin, manages) })
 }
 
@@ -133,7 +142,9 @@ func (a admittedPlatforms) Check(ctx context.Context, tx *state.Tx, hostID strin
 }
 
 // Objects implements Platforms.
-func (a admittedPlatforms) Objects(ctx context.Context, r state.Reader, p *model.PlatformRow) ([]model.PlatformObject, error) {
+func (a admittedPlatforms) Objects(
+	ctx context.Context, r state.Reader, p *model.PlatformRow,
+) ([]model.PlatformObject, error) {
 	return fromPlatform(ctx, func() ([]model.PlatformObject, error) { return a.platforms.Objects(ctx, r, p) })
 }
 
@@ -143,12 +154,16 @@ func (a admittedPlatforms) DHCP(ctx context.Context, r state.Reader, p *model.Pl
 }
 
 // DeleteOrphan implements Platforms.
-func (a admittedPlatforms) DeleteOrphan(ctx context.Context, r state.Reader, p *model.PlatformRow, id string, dryRun bool) error {
+func (a admittedPlatforms) DeleteOrphan(
+	ctx context.Context, r state.Reader, p *model.PlatformRow, id string, dryRun bool,
+) error {
 	return onPlatform(ctx, func() error { return a.platforms.DeleteOrphan(ctx, r, p, id, dryRun) })
 }
 
 // Orphan implements Platforms.
-func (a admittedPlatforms) Orphan(ctx context.Context, r state.Reader, p *model.PlatformRow, hostID, id string) (model.InstanceRow, error) {
+func (a admittedPlatforms) Orphan(
+	ctx context.Context, r state.Reader, p *model.PlatformRow, hostID, id string,
+) (model.InstanceRow, error) {
 	return fromPlatform(ctx, func() (model.InstanceRow, error) { return a.platforms.Orphan(ctx, r, p, hostID, id) })
 }
 
@@ -156,7 +171,9 @@ func (a admittedPlatforms) Orphan(ctx context.Context, r state.Reader, p *model.
 type admittedMachines struct{ Machines }
 
 // Console implements Machines.
-func (a admittedMachines) Console(ctx context.Context, r state.Reader, i *model.InstanceRow) (host, port string, err error) {
+func (a admittedMachines) Console(
+	ctx context.Context, r state.Reader, i *model.InstanceRow,
+) (host, port string, err error) {
 	err = onPlatform(ctx, func() (err error) {
 		host, port, err = a.Machines.Console(ctx, r, i)
 		return err

@@ -23,7 +23,8 @@ import (
 	"github.com/muster-hq/muster/internal/limits"
 )
 
-// trap is a store that commits nothing, and counts the expensive computations on its readers for which the API has set no admission.
+// trap is a store that commits nothing, and counts the expensive computations on its readers for which the API has set
+// no admission.
 type trap struct {
 	store      api.Store
 	unadmitted atomic.Int32
@@ -59,7 +60,14 @@ type trappedNode struct {
 func newTrappedNode(t *testing.T, s *site, change func(*limits.Limits)) trappedNode {
 	t.Helper()
 	n := trappedNode{t: t, trap: &trap{store: s.db}}
-	cfg := api.Config{Store: n.trap, Hasher: cheapHasher(), Log: newLog(), EnrollToken: enrollToken, AgentBinary: agentBinary, Limits: limits.Default()}
+	cfg := api.Config{
+		Store:       n.trap,
+		Hasher:      cheapHasher(),
+		Log:         newLog(),
+		EnrollToken: enrollToken,
+		AgentBinary: agentBinary,
+		Limits:      limits.Default(),
+	}
 	withMachines(&cfg)
 	withConsoles(&cfg)
 	withAgents(&fakeAgents{})(&cfg)
@@ -88,7 +96,8 @@ func (b *watchedBody) Read(p []byte) (int, error) {
 	return b.Reader.Read(p)
 }
 
-// send sends a request, and reports whether its body was read. It fails the test if the node computes without an admission.
+// send sends a request, and reports whether its body was read. It fails the test if the node computes without an
+// admission.
 func (n trappedNode) send(method, path, body string, length int, headers ...string) (a answer, read bool) {
 	n.t.Helper()
 	watched := &watchedBody{Reader: strings.NewReader(body)}
@@ -110,13 +119,15 @@ func (n trappedNode) send(method, path, body string, length int, headers ...stri
 func (s *site) fileLink() string {
 	s.t.Helper()
 	var link spec.FileLink
-	if a := s.raw("GET", webHost+"/applications/web/files/site.conf/link?short=true", ""); json.Unmarshal([]byte(a.body), &link) != nil || a.status != 200 {
+	if a := s.raw("GET", webHost+"/applications/web/files/site.conf/link?short=true",
+		""); json.Unmarshal([]byte(a.body), &link) != nil || a.status != 200 {
 		s.t.Fatalf("no link: %d %s", a.status, a.body)
 	}
 	return strings.TrimPrefix(link.URL, s.url)
 }
 
-// TestNoRouteWorksBeforeItIsAuthorizedAndAdmitted calls every route without rights, with a used idempotency key, and without turns.
+// TestNoRouteWorksBeforeItIsAuthorizedAndAdmitted calls every route without rights, with a used idempotency key, and
+// without turns.
 func TestNoRouteWorksBeforeItIsAuthorizedAndAdmitted(t *testing.T) {
 	t.Parallel()
 	w := &hostileSite{twoOrganizations: newTwoOrganizations(t)}
@@ -187,7 +198,12 @@ func TestReplayPreparesNothing(t *testing.T) {
 	key := []string{spec.HeaderIdempotencyKey, "a-key-for-the-platform"}
 	first := s.raw("POST", path, body, key...)
 	var asked atomic.Int32
-	a, err := api.New(api.Config{Store: s.db, Hasher: cheapHasher(), Log: newLog(), Platforms: countedTests{asked: &asked}})
+	a, err := api.New(api.Config{
+		Store:     s.db,
+		Hasher:    cheapHasher(),
+		Log:       newLog(),
+		Platforms: countedTests{asked: &asked},
+	})
 	if err != nil {
 		t.Fatal(err)
 	}
@@ -212,11 +228,14 @@ func (c countedTests) Test(context.Context, state.Reader, string, model.Platform
 func TestUnpackedBodiesAndResponsesCountAgainstTheBytesOfTheirOrganization(t *testing.T) {
 	t.Parallel()
 	s := newSite(t).seed()
-	small := s.limited(func(l *limits.Limits) { l.RequestBytes = 17 << 20 }) // an organization gets half, and a decoder counts 8 MiB
+	// An organization gets half, and a decoder counts 8 MiB.
+	small := s.limited(func(l *limits.Limits) { l.RequestBytes = 17 << 20 })
 	padded := func(n, size int) string { return fmt.Sprintf(`{"name": "a%d"%s}`, n, strings.Repeat(" ", size)) }
-	busy(t, "3 MiB in gzip", small.raw("POST", inAcme+"/applications/", gzipped(t, padded(0, 3<<20)), "Content-Encoding", "gzip"))
+	busy(t, "3 MiB in gzip",
+		small.raw("POST", inAcme+"/applications/", gzipped(t, padded(0, 3<<20)), "Content-Encoding", "gzip"))
 	for n := range 3 {
-		if a := small.raw("POST", inAcme+"/applications/", gzipped(t, padded(n, 100<<10)), "Content-Encoding", "gzip"); a.status != 201 {
+		if a := small.raw("POST", inAcme+"/applications/", gzipped(t, padded(n, 100<<10)),
+			"Content-Encoding", "gzip"); a.status != 201 {
 			t.Errorf("the bytes of earlier requests were not returned: %d %s", a.status, a.body)
 		}
 	}
@@ -229,8 +248,13 @@ func TestUnpackedBodiesAndResponsesCountAgainstTheBytesOfTheirOrganization(t *te
 func TestOneTimeAddressIsUsedUpByAnErrorOfItsTemplate(t *testing.T) {
 	t.Parallel()
 	s := newSite(t).seed()
-	upload := client.Op{Name: "files.content.set", Level: "application", Params: map[string]string{"org": "acme", "app": "web", "file": "site.conf"}}
-	s.call(s.admin, client.Op{Name: "host.applications.create", Params: host(), Body: map[string]any{"application": "web"}}, nil)
+	upload := client.Op{
+		Name:   "files.content.set",
+		Level:  "application",
+		Params: map[string]string{"org": "acme", "app": "web", "file": "site.conf"},
+	}
+	s.call(s.admin,
+		client.Op{Name: "host.applications.create", Params: host(), Body: map[string]any{"application": "web"}}, nil)
 	if err := s.admin.Upload(t.Context(), upload, "site.conf", []byte("${missing}")); err != nil {
 		t.Fatal(err)
 	}

@@ -14,9 +14,15 @@ import (
 
 func answerEndpoints() map[string]endpoint {
 	return map[string]endpoint{
-		"host.drift.adopt": {need: auth.Design, secrets: noSecrets, body: objectBody, prepare: fetchAdopted, write: withBody(adoptDrift)},
-		"waivers.list":     reading(auth.SeeName, marksSecrets, listWaivers),
-		"questions.list":   reading(auth.SeeName, marksSecrets, listQuestions),
+		"host.drift.adopt": {
+			need:    auth.Design,
+			secrets: noSecrets,
+			body:    objectBody,
+			prepare: fetchAdopted,
+			write:   withBody(adoptDrift),
+		},
+		"waivers.list":   reading(auth.SeeName, marksSecrets, listWaivers),
+		"questions.list": reading(auth.SeeName, marksSecrets, listQuestions),
 	}
 }
 
@@ -65,7 +71,8 @@ func sortedList[T any](items []T) spec.List[T] {
 	return list(items)
 }
 
-// fetchAdopted reads the file that an adoption needs from the machine. The write returns its error, unless it is a replay.
+// fetchAdopted reads the file that an adoption needs from the machine. The write returns its error, unless it is a
+// replay.
 func fetchAdopted(c *call) error {
 	view, err := c.srv.cfg.Store.View(c.req.Context())
 	if err == nil {
@@ -100,7 +107,8 @@ func (c *call) driftedFile(view *state.View) ([]byte, error) {
 	path := agents.ResourceOf(view, found).ID
 	content, err := c.fetch(at, path)
 	if model.CodeOf(err) == model.NotFound {
-		err = model.Errorf(model.Conflict, "%s was deleted after the agent reported it: review a new proposal in a moment", path)
+		err = model.Errorf(model.Conflict, "%s was deleted after the agent reported it: review a new proposal in a moment",
+			path)
 	}
 	if err != nil {
 		return nil, err
@@ -110,7 +118,8 @@ func (c *call) driftedFile(view *state.View) ([]byte, error) {
 
 func (c *call) checkMayAdoptContent(r state.Reader, at scope) error {
 	if !at.role.May(auth.ReadSecret) {
-		return model.Errorf(model.Forbidden, "adopting a content reads the file of the machine, which only the groups users and admin may")
+		return model.Errorf(model.Forbidden,
+			"adopting a content reads the file of the machine, which only the groups users and admin may")
 	}
 	if err := c.checkSeesMachine(r, at); err != nil {
 		return err
@@ -133,13 +142,17 @@ func adoptDrift(c *call, tx *state.Tx, at scope, req model.AdoptRequest) (any, e
 	case err != nil:
 		return nil, err
 	case p.EditsApplication() && !at.grants.role("", "").May(auth.Design):
-		return nil, model.Errorf(model.Forbidden, "adopting this edits the application for all its hosts, which you may not: ask somebody with muster drift ask")
+		return nil, model.Errorf(model.Forbidden,
+			"adopting this edits the application for all its hosts, which you may not: ask somebody with muster drift ask")
 	case p.EditsHost() && !at.role.May(auth.Operate):
-		return nil, model.Errorf(model.Forbidden, "adopting this edits the host, which you may not: ask a member of its group users")
+		return nil, model.Errorf(model.Forbidden,
+			"adopting this edits the host, which you may not: ask a member of its group users")
 	case req.Proposal == "" && !tx.IsDryRun():
-		return nil, model.Errorf(model.Invalid, "proposal is missing: review this request with ?dry_run=true, and send adoption.proposal of that response")
+		return nil, model.Errorf(model.Invalid,
+			"proposal is missing: review this request with ?dry_run=true, and send adoption.proposal of that response")
 	case req.Proposal != "" && req.Proposal != p.Proposal:
-		return nil, model.Errorf(model.Conflict, "the machine or the description has changed since proposal %.40q: review a new one", req.Proposal)
+		return nil, model.Errorf(model.Conflict,
+			"the machine or the description has changed since proposal %.40q: review a new one", req.Proposal)
 	}
 	if err := p.Apply(); err != nil {
 		return nil, err

@@ -49,14 +49,17 @@ func (s *answerSite) propose(resource string) (model.Plan, string) {
 	return plan, fmt.Sprintf(`{"resource": %q, "proposal": %q}`, resource, plan.Adoption.Proposal)
 }
 
-// The rules of waivers, questions and adoptions are tested in fsm/rules/drift. The tests here check their routes and rights.
+// The rules of waivers, questions and adoptions are tested in fsm/rules/drift. The tests here check their routes and
+// rights.
 func TestWaiversAreMadeListedAndRevoked(t *testing.T) {
 	t.Parallel()
 	s := newAnswerSite(t)
 	s.report("files/site.conf", `{"mode": "0600"}`)
 	s.play([]exchange{
-		{"PUT", hostDrift + "_waive", `{"resource": "site.conf", "until": "2001-01-01", "reason": "r"}`, 400, "next ten years"},
-		{"PUT", hostDrift + "_waive", `{"resource": "/etc/nginx/site.conf", "for": "2d", "reason": "an audit"}`, 200, `"by":"admin"`},
+		{"PUT", hostDrift + "_waive", `{"resource": "site.conf", "until": "2001-01-01", "reason": "r"}`,
+			400, "next ten years"},
+		{"PUT", hostDrift + "_waive", `{"resource": "/etc/nginx/site.conf", "for": "2d", "reason": "an audit"}`,
+			200, `"by":"admin"`},
 		{"DELETE", compliance + "applications/web/files/site.conf", "", 409, "is waived"},
 		{"PUT", hostDrift + "_reapply", "", 200, `"done":true`},
 		{"GET", compliance, "", 200, `"sync":"WAIVED"`},
@@ -93,7 +96,8 @@ func TestPlanOfAnAdoptionMasksSecrets(t *testing.T) {
 	s.Settle()
 	s.editSiteConf("size 9;\nkey s3cret-default;\n")
 	plan, _ := s.propose("site.conf")
-	if shown := string(model.ToJSON(plan)); strings.Contains(shown, "s3cret") || !strings.Contains(plan.Adoption.Diff, "+size 9;") || plan.Count != 2 {
+	if shown := string(model.ToJSON(plan)); strings.Contains(shown, "s3cret") ||
+		!strings.Contains(plan.Adoption.Diff, "+size 9;") || plan.Count != 2 {
 		t.Errorf("the plan is %s", shown)
 	}
 }
@@ -148,7 +152,8 @@ func TestAnswersOnASelectionReachOnlyHostsOfTheCaller(t *testing.T) {
 	before := other()
 	const resource = `, "resource": "applications/web/files/site.conf"`
 	for _, action := range []string{
-		`"ask"` + resource, `"waive", "for": "1h", "reason": "r"` + resource, `"revoke"` + resource, `"reapply-drift"`, `"pause", "for": "1h"`, `"resume"`,
+		`"ask"` + resource, `"waive", "for": "1h", "reason": "r"` + resource, `"revoke"` + resource,
+		`"reapply-drift"`, `"pause", "for": "1h"`, `"resume"`,
 	} {
 		for _, c := range []struct {
 			who, query, hosts string
@@ -180,7 +185,11 @@ func TestDriftHidesOutputOfProgramsFromUsersWhoSeeNoSecrets(t *testing.T) {
 	s.write("PUT", inAcme, `{"drift": "enforce"}`)
 	s.setTemplate("key ${tls_key?upper_case};\n", "")
 	s.Settle()
-	s.Report("h00", "web", "files/site.conf", `{"mode": "0600"}`, model.Correction{Attempts: 5, GaveUp: true, Error: "bad key S3CRET-1"})
+	s.Report("h00", "web", "files/site.conf", `{"mode": "0600"}`, model.Correction{
+		Attempts: 5,
+		GaveUp:   true,
+		Error:    "bad key S3CRET-1",
+	})
 	s.report("services/nginx", `{"error": "status printed S3CRET-2"}`)
 	s.write("PUT", hostDrift+"_ask", siteConf)
 	for _, path := range []string{
@@ -191,7 +200,8 @@ func TestDriftHidesOutputOfProgramsFromUsersWhoSeeNoSecrets(t *testing.T) {
 			t.Errorf("%s: %d %.300s", path, a.status, a.body[max(strings.Index(a.body, "S3CRET")-100, 0):])
 		}
 	}
-	if notices := string(model.ToJSON(state.List[model.Delivery](s.db.Local(), model.AllDeliveries))); strings.Contains(notices, "S3CRET") {
+	if notices := string(model.ToJSON(state.List[model.Delivery](s.db.Local(), model.AllDeliveries))); strings.Contains(
+		notices, "S3CRET") {
 		t.Errorf("notices: %.300s", notices)
 	}
 	s.play([]exchange{
@@ -219,7 +229,10 @@ func TestAdoptionAppliesOnlyWhatWasReviewed(t *testing.T) {
 	s.machine.files["/etc/nginx/site.conf"] = "not reported yet"
 	s.play([]exchange{{"PUT", hostDrift + "_adopt", accept, 409, "changed since the agent reported"}})
 	s.editSiteConf("listen 81;\n${tls_key}\n")
-	s.play([]exchange{{"PUT", hostDrift + "_adopt", accept, 409, "review a new one"}, {"PUT", hostDrift + "_adopt", siteConf, 400, "dry_run"}})
+	s.play([]exchange{
+		{"PUT", hostDrift + "_adopt", accept, 409, "review a new one"},
+		{"PUT", hostDrift + "_adopt", siteConf, 400, "dry_run"},
+	})
 	_, accept = s.propose("site.conf")
 	s.write("POST", inAcme+"/applications/web/lock", "")
 	s.play([]exchange{{"PUT", hostDrift + "_adopt?dry_run=true", siteConf, 409, "locked"}})
@@ -228,12 +241,16 @@ func TestAdoptionAppliesOnlyWhatWasReviewed(t *testing.T) {
 
 	_, accept = s.propose("site.conf")
 	adoption := s.write("PUT", hostDrift+"_adopt?batch=1", accept)
-	if got := s.lastOf("acme").Message; !strings.Contains(got, "adopted the drift of applications/web/files/site.conf from h00") {
+	if got := s.lastOf("acme").Message; !strings.Contains(got,
+		"adopted the drift of applications/web/files/site.conf from h00") {
 		t.Errorf("audit record: %s", got)
 	}
 	s.expect(adoption, model.RolloutSucceeded, model.RolloutCounts{Succeeded: 2})
 	s.ExpectWaves(1, 1)
-	s.play([]exchange{{"GET", inAcme + "/rollouts/", "", 200, "Adopt applications/web/files/site.conf"}, {"GET", webTemplate, "", 200, "listen ${port};"}})
+	s.play([]exchange{
+		{"GET", inAcme + "/rollouts/", "", 200, "Adopt applications/web/files/site.conf"},
+		{"GET", webTemplate, "", 200, "listen ${port};"},
+	})
 	s.write("PUT", adoption+"/_revert", "")
 	s.Settle()
 	s.ExpectFiles("h00", "listen 81;\n${tls_key}", "listen 80;")

@@ -17,7 +17,9 @@ func (c *call) application(r state.Reader, at scope) (*model.ApplicationRow, err
 
 func applicationEndpoints() map[string]endpoint {
 	all := objects[model.ApplicationRow, model.Application, *model.ApplicationRow]{
-		read: auth.SeeName, change: auth.Design, secrets: marksSecrets,
+		read:    auth.SeeName,
+		change:  auth.Design,
+		secrets: marksSecrets,
 		doc: func(c *call, r state.Reader, at scope, row *model.ApplicationRow) model.Application {
 			doc := document.Application(r, row, c.show(at.role))
 			if c.route.Name == "applications.show" && c.flag("contents", false) && at.role.May(auth.Read) {
@@ -35,7 +37,10 @@ func applicationEndpoints() map[string]endpoint {
 			}
 			return orchestrate.UpdateApplication(tx, at.org.ID, id, c.body, c.trigger())
 		},
-		remove: orchestrate.DeleteApplication, copying: auth.Design, clone: orchestrate.CloneApplication, lock: orchestrate.LockApplication,
+		remove:  orchestrate.DeleteApplication,
+		copying: auth.Design,
+		clone:   orchestrate.CloneApplication,
+		lock:    orchestrate.LockApplication,
 	}.endpoints()
 	for name, e := range all {
 		if e.body == objectBody {
@@ -48,18 +53,24 @@ func applicationEndpoints() map[string]endpoint {
 
 func fileEndpoints() map[string]endpoint {
 	upload := func(body bodyKind, put func(c *call, tx *state.Tx, of part) error) endpoint {
-		return endpoint{need: auth.Design, body: body, secrets: noSecrets, write: withTemplated(func(c *call, tx *state.Tx, of part) (any, error) {
-			return nil, put(c, tx, of)
-		})}
+		return endpoint{
+			need:    auth.Design,
+			body:    body,
+			secrets: noSecrets,
+			write: withTemplated(func(c *call, tx *state.Tx, of part) (any, error) {
+				return nil, put(c, tx, of)
+			}),
+		}
 	}
 	return map[string]endpoint{
 		"files.list": reading(auth.Read, noSecrets, withTemplated(func(_ *call, r state.Reader, of part) (any, error) {
 			files, err := document.Files(r, of.orgID, of.ofID)
 			return list(files), err
 		})),
-		"files.create": creating(auth.Design, noSecrets, withTemplated(withBody(func(_ *call, tx *state.Tx, of part, doc model.File) (any, error) {
-			return orchestrate.CreateFile(tx, of.orgID, of.ofID, doc)
-		}))),
+		"files.create": creating(auth.Design, noSecrets,
+			withTemplated(withBody(func(_ *call, tx *state.Tx, of part, doc model.File) (any, error) {
+				return orchestrate.CreateFile(tx, of.orgID, of.ofID, doc)
+			}))),
 		"files.show": reading(auth.Read, noSecrets, withTemplated(func(c *call, r state.Reader, of part) (any, error) {
 			return document.File(r, of.orgID, of.ofID, c.params["file"])
 		})),
@@ -69,10 +80,11 @@ func fileEndpoints() map[string]endpoint {
 		"files.delete": acting(auth.Design, noSecrets, withTemplated(func(c *call, tx *state.Tx, of part) (any, error) {
 			return nil, orchestrate.DeleteFile(tx, of.orgID, of.ofID, c.params["file"])
 		})),
-		"files.content.show": reading(auth.Read, noSecrets, withTemplated(func(c *call, r state.Reader, of part) (any, error) {
-			b, err := orchestrate.FileContent(r, of.orgID, of.ofID, c.params["file"])
-			return raw(b), err
-		})),
+		"files.content.show": reading(auth.Read, noSecrets,
+			withTemplated(func(c *call, r state.Reader, of part) (any, error) {
+				b, err := orchestrate.FileContent(r, of.orgID, of.ofID, c.params["file"])
+				return raw(b), err
+			})),
 		"files.content.set": upload(uploadBody, func(c *call, tx *state.Tx, of part) error {
 			return orchestrate.PutFileContent(tx, of.orgID, of.ofID, c.params["file"], c.body)
 		}),
@@ -83,33 +95,39 @@ func fileEndpoints() map[string]endpoint {
 			}
 			return raw(b), err
 		})),
-		"thumb.set": upload(pictureBody, func(c *call, tx *state.Tx, of part) error { return orchestrate.PutThumb(tx, of.orgID, of.ofID, c.body) }),
+		"thumb.set": upload(pictureBody, func(c *call, tx *state.Tx, of part) error {
+			return orchestrate.PutThumb(tx, of.orgID, of.ofID, c.body)
+		}),
 	}
 }
 
 func parameterEndpoints() map[string]endpoint {
 	return map[string]endpoint{
-		"parameters.list": reading(auth.Read, marksSecrets, withTemplated(func(_ *call, r state.Reader, of part) (any, error) {
-			params, err := document.Parameters(r, of.orgID, of.ofID, of.show)
-			return list(params), err
-		})),
-		"parameters.create": creating(auth.Design, marksSecrets, withTemplated(withBody(func(_ *call, tx *state.Tx, of part, doc model.Parameter) (any, error) {
-			doc, err := orchestrate.CreateParameter(tx, of.orgID, of.ofID, doc)
-			if err != nil || !of.show.Obfuscate {
-				return doc, err
-			}
-			return document.Parameter(tx, of.orgID, of.ofID, doc.Name, of.show)
-		}))),
-		"parameters.show": reading(auth.Read, marksSecrets, withTemplated(func(c *call, r state.Reader, of part) (any, error) {
-			return document.Parameter(r, of.orgID, of.ofID, c.params["param"], of.show)
-		})),
-		"parameters.update": changing(auth.Design, marksSecrets, withTemplated(func(c *call, tx *state.Tx, of part) (any, error) {
-			doc, err := orchestrate.UpdateParameter(tx, of.orgID, of.ofID, c.params["param"], c.body)
-			if err != nil {
-				return nil, err
-			}
-			return document.Parameter(tx, of.orgID, of.ofID, doc.Name, of.show)
-		})),
+		"parameters.list": reading(auth.Read, marksSecrets,
+			withTemplated(func(_ *call, r state.Reader, of part) (any, error) {
+				params, err := document.Parameters(r, of.orgID, of.ofID, of.show)
+				return list(params), err
+			})),
+		"parameters.create": creating(auth.Design, marksSecrets,
+			withTemplated(withBody(func(_ *call, tx *state.Tx, of part, doc model.Parameter) (any, error) {
+				doc, err := orchestrate.CreateParameter(tx, of.orgID, of.ofID, doc)
+				if err != nil || !of.show.Obfuscate {
+					return doc, err
+				}
+				return document.Parameter(tx, of.orgID, of.ofID, doc.Name, of.show)
+			}))),
+		"parameters.show": reading(auth.Read, marksSecrets,
+			withTemplated(func(c *call, r state.Reader, of part) (any, error) {
+				return document.Parameter(r, of.orgID, of.ofID, c.params["param"], of.show)
+			})),
+		"parameters.update": changing(auth.Design, marksSecrets,
+			withTemplated(func(c *call, tx *state.Tx, of part) (any, error) {
+				doc, err := orchestrate.UpdateParameter(tx, of.orgID, of.ofID, c.params["param"], c.body)
+				if err != nil {
+					return nil, err
+				}
+				return document.Parameter(tx, of.orgID, of.ofID, doc.Name, of.show)
+			})),
 		"parameters.delete": acting(auth.Design, noSecrets, withTemplated(func(c *call, tx *state.Tx, of part) (any, error) {
 			return nil, orchestrate.DeleteParameter(tx, of.orgID, of.ofID, c.params["param"])
 		})),

@@ -18,7 +18,14 @@ import (
 
 // record returns the audit record of this request.
 func (c *call) record(at scope, object string) model.AuditRecord {
-	rec := model.AuditRecord{Actor: c.caller.name, Kind: model.ActorOpen, Address: addressText(c), Request: c.id, Action: c.route.Name, Object: object}
+	rec := model.AuditRecord{
+		Actor:   c.caller.name,
+		Kind:    model.ActorOpen,
+		Address: addressText(c),
+		Request: c.id,
+		Action:  c.route.Name,
+		Object:  object,
+	}
 	switch {
 	case c.caller.user != nil:
 		rec.Kind = model.ActorUser
@@ -131,12 +138,13 @@ func (c *call) auditAfter() {
 	ctx, cancel := context.WithTimeout(context.WithoutCancel(c.req.Context()), c.srv.cfg.Timeout)
 	defer cancel()
 	if err := c.auditSeparately(ctx); err != nil {
-		c.srv.cfg.Log.Error("what was done could not be recorded in the audit log", "id", c.id, "route", c.route.Name, "caller", c.caller.name, "error", err)
+		c.srv.cfg.Log.Error("what was done could not be recorded in the audit log", "id", c.id,
+			"route", c.route.Name, "caller", c.caller.name, "error", err)
 	}
 }
 
-// readAndAudit reads a response. If it shows secrets in clear, that is recorded before the response is sent. If recording fails, the
-// secrets are masked.
+// readAndAudit reads a response. If it shows secrets in clear, that is recorded before the response is sent. If
+// recording fails, the secrets are masked.
 func (c *call) readAndAudit(view *state.View) (reply, error) {
 	response, err := c.runRead(view)
 	if err != nil || !c.showsSecret || response.status == http.StatusNotModified {
@@ -154,7 +162,8 @@ func (c *call) readAndAudit(view *state.View) (reply, error) {
 	return response, err
 }
 
-// The timeouts for recording that secrets were read. Callers that accept stale responses do not want to wait for a leader.
+// The timeouts for recording that secrets were read. Callers that accept stale responses do not want to wait for a
+// leader.
 const (
 	recordWithin = 10 * time.Second
 	recordStale  = 2 * time.Second
@@ -165,7 +174,9 @@ const recordCommits = 8
 
 // auditSecretRead records that the caller reads the secrets of an object, at most once a minute. Error: Unavailable.
 func (c *call) auditSecretRead(object string) error {
-	key := strings.Join([]string{c.caller.name, addressText(c), c.route.Name, object, state.Digest([]byte(strings.Join(c.secretsOf, " ")))}, "\x00")
+	key := strings.Join([]string{
+		c.caller.name, addressText(c), c.route.Name, object, state.Digest([]byte(strings.Join(c.secretsOf, " "))),
+	}, "\x00")
 	if c.srv.secrets.has(key) {
 		return nil
 	}
@@ -201,8 +212,12 @@ func (c *call) auditSecretRead(object string) error {
 	}
 	err := commits.Wait()
 	if err != nil {
-		return &model.Error{Code: model.Unavailable, Err: err, Messages: []string{
-			"this holds secrets, and that you read them cannot be recorded now: try again once the cluster has a leader"}}
+		return &model.Error{
+			Code: model.Unavailable,
+			Err:  err,
+			Messages: []string{
+				"this holds secrets, and that you read them cannot be recorded now: try again once the cluster has a leader"},
+		}
 	}
 	c.srv.secrets.add(key)
 	return nil

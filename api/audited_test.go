@@ -39,16 +39,20 @@ func TestMain(m *testing.M) {
 	}
 	testenv.Parallel(4)
 	code := m.Run()
-	if run := flag.Lookup("test.run"); code == 0 && !testing.Short() && run.Value.String() == "" && flag.Lookup("test.skip").Value.String() == "" && flag.Lookup("test.list").Value.String() == "" && flag.Lookup("test.fuzz").Value.String() == "" {
+	if run := flag.Lookup("test.run"); code == 0 && !testing.Short() && run.Value.String() == "" &&
+		flag.Lookup("test.skip").Value.String() == "" && flag.Lookup("test.list").Value.String() == "" &&
+		flag.Lookup("test.fuzz").Value.String() == "" {
 		if missing := watch.missing(); len(missing) > 0 {
-			fmt.Printf("no test does what these routes write, so nothing says that it is audited:\n  %s\n", strings.Join(missing, "\n  "))
+			fmt.Printf("no test does what these routes write, so nothing says that it is audited:\n  %s\n",
+				strings.Join(missing, "\n  "))
 			code = 1
 		}
 	}
 	os.Exit(code)
 }
 
-// longSequence begins a parallel test that sends thousands of requests, one at a time. The race detector would find little in it.
+// longSequence begins a parallel test that sends thousands of requests, one at a time. The race detector would find
+// little in it.
 func longSequence(t *testing.T) {
 	t.Helper()
 	if testing.Short() {
@@ -62,19 +66,22 @@ func writes(r spec.Route) bool {
 	switch r.Name {
 	case "host.preview", "account.identities.link": // these write nothing
 		return false
-	case "host.applications.files.link.show", "host.platform.files.link.show", "host.distribution.files.link.show", "links.show", "cluster.debug.bundle":
+	case "host.applications.files.link.show", "host.platform.files.link.show",
+		"host.distribution.files.link.show", "links.show", "cluster.debug.bundle":
 		return true
 	}
 	return r.Method != spec.GET
 }
 
-// missing returns the writing routes that no test has called successfully, except those that need a cluster. A rename counts as an update.
+// missing returns the writing routes that no test has called successfully, except those that need a cluster. A rename
+// counts as an update.
 func (a *auditWatch) missing() []string {
 	a.mu.Lock()
 	defer a.mu.Unlock()
 	var out []string
 	for _, r := range spec.Routes() {
-		if r.Built() && writes(r) && !a.written[r.Name+"@"+r.Level] && !strings.HasPrefix(r.Name, "cluster.") && !strings.HasSuffix(r.Name, ".rename") {
+		if r.Built() && writes(r) && !a.written[r.Name+"@"+r.Level] && !strings.HasPrefix(r.Name, "cluster.") &&
+			!strings.HasSuffix(r.Name, ".rename") {
 			out = append(out, fmt.Sprintf("%s %s (%s)", r.Method, r.Pattern, r.Name))
 		}
 	}
@@ -97,7 +104,8 @@ func (a *auditWatch) wrap(t testing.TB, db interface{ Local() *state.View }, h h
 		if !ok {
 			return
 		}
-		if found := api.UndeclaredSecret(route.Name, seen.body.Bytes()); found != "" && seen.status < 300 && route.Section != "Documentation" {
+		if found := api.UndeclaredSecret(route.Name, seen.body.Bytes()); found != "" &&
+			seen.status < 300 && route.Section != "Documentation" {
 			t.Errorf("%s declares that its responses hold no secrets, and answered one: %s", route.Name, found)
 		}
 		user, _, _ := r.BasicAuth()
@@ -109,31 +117,44 @@ func (a *auditWatch) wrap(t testing.TB, db interface{ Local() *state.View }, h h
 	})
 }
 
-func (a *auditWatch) check(t testing.TB, recs []model.AuditRecord, route spec.Route, user string, w *statusWriter, r *http.Request) {
-	done := w.status < 300 && w.Header().Get(spec.HeaderReplayed) == "" && !strings.Contains(strings.ToLower(r.URL.RawQuery), "dry_run=true")
+func (a *auditWatch) check(
+	t testing.TB,
+	recs []model.AuditRecord,
+	route spec.Route,
+	user string,
+	w *statusWriter,
+	r *http.Request,
+) {
+	done := w.status < 300 && w.Header().Get(spec.HeaderReplayed) == "" &&
+		!strings.Contains(strings.ToLower(r.URL.RawQuery), "dry_run=true")
 	done = done && (route.Name != "rollouts.start" || !strings.HasPrefix(w.body.String(), `{"dryRun":true`))
 	done = done && (route.Name != "login.code" || w.Header().Get("Set-Cookie") != "") // else it was a preview
 	switch {
 	case route.Name == "account.verify", route.Name == "login.oidc.callback":
 	case !writes(route):
 		// Listing organizations is recorded in the log of each.
-		if (len(recs) > 1 && route.Name != "organizations.list") || slices.ContainsFunc(recs, func(rec model.AuditRecord) bool { return !rec.Read }) {
+		if (len(recs) > 1 && route.Name != "organizations.list") ||
+			slices.ContainsFunc(recs, func(rec model.AuditRecord) bool { return !rec.Read }) {
 			t.Errorf("audit: %s %s: %d records: %+v", r.Method, r.URL.Path, len(recs), recs)
 		}
 	case !done || r.Method == http.MethodHead:
 		recs = slices.DeleteFunc(recs, readsMachineFile)
 		// These record the request before they do it, so a record may
 		// belong to a request that failed.
-		if before := []string{"account.register", "cluster.join", "links.show", "webhooks.run"}; len(recs) > 0 && !slices.Contains(before, route.Name) {
+		if before := []string{
+			"account.register", "cluster.join", "links.show", "webhooks.run",
+		}; len(recs) > 0 && !slices.Contains(before, route.Name) {
 			t.Errorf("audit: %s %s was answered %d, and is recorded: %+v", r.Method, r.URL.Path, w.status, recs)
 		}
 	case len(recs) != 1:
-		t.Errorf("audit: %s %s (%s) was answered %d and has %d records", r.Method, r.URL.Path, route.Name, w.status, len(recs))
+		t.Errorf("audit: %s %s (%s) was answered %d and has %d records",
+			r.Method, r.URL.Path, route.Name, w.status, len(recs))
 	default:
 		rec := recs[0]
 		// Who answers an invitation may decline it: the organization learns no address.
 		noAddress := strings.HasPrefix(route.Name, "account.invitations.")
-		if rec.Action != route.Name || (rec.Address == "") != noAddress || rec.Message == "" || rec.Object == "" || (user != "" && rec.Actor != user && rec.Kind == model.ActorUser) {
+		if rec.Action != route.Name || (rec.Address == "") != noAddress || rec.Message == "" || rec.Object == "" ||
+			(user != "" && rec.Actor != user && rec.Kind == model.ActorUser) {
 			t.Errorf("audit: %s %s by %s: %+v", r.Method, r.URL.Path, user, rec)
 		}
 		a.mu.Lock()
@@ -233,7 +254,10 @@ func TestMaskedReadsAreNotAudited(t *testing.T) {
 	t.Parallel()
 	s := newSite(t).seed()
 	before := s.db.Local().Index()
-	for _, a := range []answer{s.raw("GET", inAcme+"?obfuscate=true", ""), s.raw("POST", web1+"/_preview?obfuscate=true", `{"template": "a"}`)} {
+	for _, a := range []answer{
+		s.raw("GET", inAcme+"?obfuscate=true", ""),
+		s.raw("POST", web1+"/_preview?obfuscate=true", `{"template": "a"}`),
+	} {
 		if a.status != 200 || strings.Contains(a.body, "secretKey") {
 			t.Errorf("%d %s", a.status, a.body)
 		}

@@ -27,7 +27,9 @@ const (
 
 func auditEndpoints() map[string]endpoint {
 	lines := func(logs ...func(orgID string) string) endpoint {
-		return reading(auth.Read, noSecrets, func(c *call, r state.Reader, at scope) (any, error) { return c.listLines(r, at, logs...) })
+		return reading(auth.Read, noSecrets, func(c *call, r state.Reader, at scope) (any, error) {
+			return c.listLines(r, at, logs...)
+		})
 	}
 	site := func(c *call, r state.Reader, at scope) (any, error) { return c.listAudit(r, at) }
 	all := map[string]endpoint{
@@ -63,8 +65,14 @@ type logQuery struct {
 
 // logQuery reads the parameters. A cursor of another epoch is refused, since other records may follow it now.
 func (c *call) logQuery(r state.Reader) (logQuery, error) {
-	q := logQuery{epoch: r.Epoch(), most: allLogItems, actor: c.query.Get("actor"), kind: c.query.Get("kind"), action: c.query.Get("action"),
-		object: strings.Trim(c.query.Get("object"), "/")}
+	q := logQuery{
+		epoch:  r.Epoch(),
+		most:   allLogItems,
+		actor:  c.query.Get("actor"),
+		kind:   c.query.Get("kind"),
+		action: c.query.Get("action"),
+		object: strings.Trim(c.query.Get("object"), "/"),
+	}
 	if text := c.query.Get("text"); text != "" {
 		b, err := json.Marshal(text)
 		if err != nil {
@@ -110,10 +118,12 @@ func (c *call) logCursor(q *logQuery, r state.Reader) error {
 	}
 	n := numbers(text)
 	if len(n) != 2 || n[0] == 0 || n[1] > math.MaxInt64 {
-		return model.Errorf(model.Invalid, "cursor: give that of a record or of a response, like 1700000000000-42, not %q", text)
+		return model.Errorf(model.Invalid, "cursor: give that of a record or of a response, like 1700000000000-42, not %q",
+			text)
 	}
 	if n[0] != r.Epoch() {
-		return model.Errorf(model.Gone, "cursor: it belongs to epoch %d, but the cluster was restored or recovered and is in epoch %d: read again without a cursor", n[0], r.Epoch())
+		return model.Errorf(model.Gone, "cursor: it belongs to epoch %d, but the cluster was restored or recovered and is "+
+			"in epoch %d: read again without a cursor", n[0], r.Epoch())
 	}
 	if !q.newest {
 		q.rng.From = n[1] + 1
@@ -140,13 +150,14 @@ func (c *call) timeParameter(r state.Reader, name string) (time.Time, error) {
 			return t, nil
 		}
 	}
-	return time.Time{}, model.Errorf(model.Invalid, "%s: give a time like 2026-01-31T12:00:00Z, a day like 2026-01-31, or how long ago like 24h, not %q", name, text)
+	return time.Time{}, model.Errorf(model.Invalid,
+		"%s: give a time like 2026-01-31T12:00:00Z, a day like 2026-01-31, or how long ago like 24h, not %q", name, text)
 }
 
 func (q *logQuery) cursor(seq uint64) string { return fmt.Sprintf("%d-%d", q.epoch, seq) }
 
-// scan calls take with the records that may match, in the requested order, until take returns false or most records were read. It
-// returns the cursor of the next page, "" at the end.
+// scan calls take with the records that may match, in the requested order, until take returns false or most records
+// were read. It returns the cursor of the next page, "" at the end.
 func (q *logQuery) scan(r state.Reader, log string, most int, take func(l state.LogRecord) bool) (next string) {
 	read := state.ReadLog
 	looked := 0
@@ -239,8 +250,8 @@ func (c *call) logFilter(at scope) logFilter {
 	return logFilter{at: at, address: at.org == nil || at.role.May(auth.Operate)}
 }
 
-// auditFilter is logFilter for audit records. Those of a host include what was done elsewhere and changed the host: to settings of its
-// environment, to its applications and so on.
+// auditFilter is logFilter for audit records. Those of a host include what was done elsewhere and changed the host: to
+// settings of its environment, to its applications and so on.
 func (c *call) auditFilter(r state.Reader, at scope) logFilter {
 	f := c.logFilter(at)
 	if at.host != nil {
@@ -254,7 +265,8 @@ func (c *call) auditFilter(r state.Reader, at scope) logFilter {
 
 // matches reports whether the caller may see records of an environment and a host, and asked for them.
 func (s logFilter) matches(envID, hostID string) bool {
-	return (s.at.host == nil || s.at.host.ID == hostID) && (s.at.env == nil || s.at.env.ID == envID) && s.may(envID, hostID)
+	return (s.at.host == nil || s.at.host.ID == hostID) &&
+		(s.at.env == nil || s.at.env.ID == envID) && s.may(envID, hostID)
 }
 
 func (s logFilter) may(envID, hostID string) bool {
@@ -267,9 +279,21 @@ func (s logFilter) record(rec *model.AuditRecord) bool {
 
 // doc returns the document of a record, without what the caller may not see.
 func (s logFilter) doc(q *logQuery, l state.LogRecord, rec model.AuditRecord) spec.AuditLog {
-	d := spec.AuditLog{Timestamp: model.FormatTime(l.Time), Message: rec.Message, Username: rec.Actor, UserFullName: rec.Fullname,
-		Cursor: q.cursor(l.Seq), Kind: rec.Kind, Action: rec.Action, Object: rec.Object, Request: rec.Request, Read: rec.Read,
-		Changes: []spec.AuditChange{}, More: rec.More, Queued: rec.Queued}
+	d := spec.AuditLog{
+		Timestamp:    model.FormatTime(l.Time),
+		Message:      rec.Message,
+		Username:     rec.Actor,
+		UserFullName: rec.Fullname,
+		Cursor:       q.cursor(l.Seq),
+		Kind:         rec.Kind,
+		Action:       rec.Action,
+		Object:       rec.Object,
+		Request:      rec.Request,
+		Read:         rec.Read,
+		Changes:      []spec.AuditChange{},
+		More:         rec.More,
+		Queued:       rec.Queued,
+	}
 	if s.address {
 		d.Address = rec.Address
 	}
@@ -281,7 +305,13 @@ func (s logFilter) doc(q *logQuery, l state.LogRecord, rec model.AuditRecord) sp
 		for i, f := range ch.Fields {
 			fields[i] = spec.AuditField(f)
 		}
-		d.Changes = append(d.Changes, spec.AuditChange{Kind: ch.Kind, Object: ch.Object, Action: ch.Action, Fields: fields, Cut: ch.Cut})
+		d.Changes = append(d.Changes, spec.AuditChange{
+			Kind:   ch.Kind,
+			Object: ch.Object,
+			Action: ch.Action,
+			Fields: fields,
+			Cut:    ch.Cut,
+		})
 	}
 	return d
 }
@@ -306,7 +336,10 @@ func (c *call) listLines(r state.Reader, at scope, logs ...func(orgID string) st
 			if json.Unmarshal(l.Data, &rec) != nil || !see.matches(rec.EnvID, rec.HostID) {
 				return true
 			}
-			found = append(found, line{l.Time, spec.Log{Timestamp: model.FormatTime(l.Time), Message: rec.Message, Cursor: q.cursor(l.Seq)}})
+			found = append(found, line{
+				l.Time,
+				spec.Log{Timestamp: model.FormatTime(l.Time), Message: rec.Message, Cursor: q.cursor(l.Seq)},
+			})
 			n++
 			return n < q.most
 		})
@@ -327,8 +360,8 @@ func (c *call) listLines(r state.Reader, at scope, logs ...func(orgID string) st
 	return out, nil
 }
 
-// exportAudit streams all matching records as JSON lines, oldest first, from one view of the state. If the stream breaks, the client
-// continues from the cursor of the last complete line.
+// exportAudit streams all matching records as JSON lines, oldest first, from one view of the state. If the stream
+// breaks, the client continues from the cursor of the last complete line.
 func exportAudit(c *call, view *state.View, at scope) (any, error) {
 	q, err := c.logQuery(view)
 	if err != nil {
@@ -402,8 +435,19 @@ func (c *call) deliveries(r state.Reader, at scope, health notify.Health) (any, 
 		if json.Unmarshal(l.Data, &rec) != nil {
 			return true
 		}
-		out.Items = append(out.Items, spec.Delivery{Timestamp: model.FormatTime(l.Time), ID: rec.ID, Kind: rec.Kind, Object: rec.Object, URL: rec.URL,
-			Attempt: rec.Attempt, Status: rec.Status, Error: rec.Error, TookMs: rec.Took, Next: rec.Next, Cursor: q.cursor(l.Seq)})
+		out.Items = append(out.Items, spec.Delivery{
+			Timestamp: model.FormatTime(l.Time),
+			ID:        rec.ID,
+			Kind:      rec.Kind,
+			Object:    rec.Object,
+			URL:       rec.URL,
+			Attempt:   rec.Attempt,
+			Status:    rec.Status,
+			Error:     rec.Error,
+			TookMs:    rec.Took,
+			Next:      rec.Next,
+			Cursor:    q.cursor(l.Seq),
+		})
 		return len(out.Items) < q.most
 	})
 	out.Count = len(out.Items)

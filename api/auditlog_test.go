@@ -53,10 +53,12 @@ func TestAuditBeforeAndAfter(t *testing.T) {
 	s.do("PUT", orgSettings+"shape", `{"value": {"a": 1, "b": [1, 2]}}`)
 	rec := s.lastOf("acme")
 	want := `[{"kind":"setting","object":"settings/shape","action":"updated","fields":[{"field":"value","before":80,"after":{"a":1,"b":[1,2]}}]}]`
-	if got, err := json.Marshal(rec.Changes); err != nil || string(got) != want || rec.Message != "updated settings/shape" || rec.Object != "organizations/acme/settings/shape" {
+	if got, err := json.Marshal(rec.Changes); err != nil || string(got) != want ||
+		rec.Message != "updated settings/shape" || rec.Object != "organizations/acme/settings/shape" {
 		t.Errorf("%s, %v\n%+v", got, err, rec)
 	}
-	s.do("PUT", "/organizations/acme/applications/web", `{"description": "new", "packages": [{"name": "nginx"}, {"name": "vim"}]}`)
+	s.do("PUT", "/organizations/acme/applications/web",
+		`{"description": "new", "packages": [{"name": "nginx"}, {"name": "vim"}]}`)
 	rec = s.lastOf("acme")
 	if len(rec.Changes) != 1 || rec.Changes[0].Object != "applications/web" {
 		t.Fatalf("%+v", rec)
@@ -65,11 +67,13 @@ func TestAuditBeforeAndAfter(t *testing.T) {
 	for _, f := range rec.Changes[0].Fields {
 		fields = append(fields, fmt.Sprintf("%s: %s > %s", f.Field, f.Before, f.After))
 	}
-	if got := strings.Join(fields, "\n"); got != "document.description: \"a web server\" > \"new\"\ndocument.packages[vim].name:  > \"vim\"" {
+	if got := strings.Join(fields,
+		"\n"); got != "document.description: \"a web server\" > \"new\"\ndocument.packages[vim].name:  > \"vim\"" {
 		t.Errorf("fields\n%s", got)
 	}
 	s.do("PUT", "/organizations/acme/applications/web", `{"description": "`+strings.Repeat("long ", 2000)+`"}`)
-	if f := s.lastOf("acme").Changes[0].Fields[0]; len(f.After) > 400 || !strings.Contains(string(f.After), "10002 bytes") {
+	if f := s.lastOf("acme").Changes[0].Fields[0]; len(f.After) > 400 ||
+		!strings.Contains(string(f.After), "10002 bytes") {
 		t.Errorf("a long value: %s", f.After)
 	}
 	s.do("DELETE", "/organizations/acme/environments/Dev/hosts/web1/instance/", "")
@@ -79,7 +83,8 @@ func TestAuditBeforeAndAfter(t *testing.T) {
 	for _, c := range rec.Changes {
 		objects = append(objects, c.Action+" "+c.Object)
 	}
-	if !slices.Contains(objects, "deleted environments/Dev") || !slices.Contains(objects, "deleted environments/Dev/hosts/web1") {
+	if !slices.Contains(objects, "deleted environments/Dev") ||
+		!slices.Contains(objects, "deleted environments/Dev/hosts/web1") {
 		t.Errorf("objects %q", objects)
 	}
 	s.do("DELETE", "/organizations/acme", "")
@@ -100,15 +105,19 @@ func TestAuditQuery(t *testing.T) {
 	const log = "/organizations/acme/audit/"
 	all := s.auditOf(log, "")
 	for query, want := range map[string]int{
-		"?text=V%3C7%3E": 1, "?text=nowhere": 0, "?actor=ADMIN": len(all.Items), "?actor=eve": 0, "?kind=setting": 31, "?action=settings.create": 31,
-		"?action=settings": 31, "?object=environments/Dev": 2, "?object=environments/De": 0, "?object=environments/Dev/settings/deep": 1, "?read=true": 2,
-		"?since=1h": len(all.Items), "?until=1h": 0, "?since=2100-01-01": 0, "?since=2000-01-01T00:00:00Z&until=2100-01-01": len(all.Items),
+		"?text=V%3C7%3E": 1, "?text=nowhere": 0, "?actor=ADMIN": len(all.Items), "?actor=eve": 0,
+		"?kind=setting": 31, "?action=settings.create": 31,
+		"?action=settings": 31, "?object=environments/Dev": 2, "?object=environments/De": 0,
+		"?object=environments/Dev/settings/deep": 1, "?read=true": 2,
+		"?since=1h": len(all.Items), "?until=1h": 0, "?since=2100-01-01": 0,
+		"?since=2000-01-01T00:00:00Z&until=2100-01-01": len(all.Items),
 	} {
 		if got := s.auditOf(log, query); got.Count != want || len(got.Items) != want {
 			t.Errorf("%s: %d records, want %d of %d", query, got.Count, want, len(all.Items))
 		}
 	}
-	if got := s.auditOf("/organizations/acme/environments/Dev/audit/", ""); !slices.Equal(messages(got), []string{"created environments/Dev", "created environments/Dev/settings/deep"}) {
+	if got := s.auditOf("/organizations/acme/environments/Dev/audit/",
+		""); !slices.Equal(messages(got), []string{"created environments/Dev", "created environments/Dev/settings/deep"}) {
 		t.Errorf("the environment's log: %q", messages(got))
 	}
 	for _, order := range []string{"oldest", "newest"} {
@@ -126,7 +135,8 @@ func TestAuditQuery(t *testing.T) {
 			if pages > 10 {
 				t.Fatal("it does not end")
 			}
-			s.do("POST", "/organizations/acme/environments/", fmt.Sprintf(`{"name": "E%s%d"}`, order, pages)) // concurrent writes
+			// concurrent writes
+			s.do("POST", "/organizations/acme/environments/", fmt.Sprintf(`{"name": "E%s%d"}`, order, pages))
 		}
 		if order == "newest" {
 			slices.Reverse(parts)
@@ -138,8 +148,16 @@ func TestAuditQuery(t *testing.T) {
 		}
 	}
 	for query, says := range map[string]string{
-		"?cursor=x": "cursor", "?cursor=1-x": "cursor", "?cursor=0-1": "cursor", "?limit=0": "limit", "?limit=x": "limit", "?limit=1001": "limit",
-		"?order=up": "order", "?since=soon": "since", "?until=-4h": "until", "?read=maybe": "read",
+		"?cursor=x":   "cursor",
+		"?cursor=1-x": "cursor",
+		"?cursor=0-1": "cursor",
+		"?limit=0":    "limit",
+		"?limit=x":    "limit",
+		"?limit=1001": "limit",
+		"?order=up":   "order",
+		"?since=soon": "since",
+		"?until=-4h":  "until",
+		"?read=maybe": "read",
 	} {
 		if a := s.raw("GET", log+query, ""); a.status != 400 || !strings.HasPrefix(a.errors(t), says+":") {
 			t.Errorf("%s: %d %s", query, a.status, a.body)
@@ -158,7 +176,9 @@ func TestAuditExport(t *testing.T) {
 		s.do("POST", orgSettings, fmt.Sprintf(`{"key": "k%d", "value": %q}`, i, strings.Repeat("v", 300)))
 	}
 	const log = "/organizations/acme/audit/"
-	if _, err := new(state.LogCompactor).Compact(t.Context(), s.db, s.db.Local(), func(string) state.LogRetention { return state.LogRetention{} }); err != nil {
+	if _, err := new(state.LogCompactor).Compact(t.Context(), s.db, s.db.Local(), func(string) state.LogRetention {
+		return state.LogRetention{}
+	}); err != nil {
 		t.Fatal(err)
 	}
 	whole := s.raw("GET", log+"_export", "")
@@ -187,12 +207,14 @@ func TestAuditExport(t *testing.T) {
 			t.Errorf("%s: %d", bad, a.status)
 		}
 	}
-	if a := s.raw("GET", "/audit/_export", ""); a.status != 200 || !strings.Contains(a.body, "created organizations/acme") {
+	if a := s.raw("GET", "/audit/_export", ""); a.status != 200 ||
+		!strings.Contains(a.body, "created organizations/acme") {
 		t.Errorf("the site's: %d %s", a.status, a.body)
 	}
 }
 
-// TestAuditAccess checks that users see only the records of what they may see, and that only administrators see the site's log.
+// TestAuditAccess checks that users see only the records of what they may see, and that only administrators see the
+// site's log.
 func TestAuditAccess(t *testing.T) {
 	t.Parallel()
 	s := newSite(t).seed()
@@ -202,7 +224,11 @@ func TestAuditAccess(t *testing.T) {
 	s.user("ben", "users", "acme")
 	s.join("ben", "no access", "acme/Secret")
 	s.user("rita", "readonly", "acme")
-	for who, want := range map[string]struct{ hidden, address bool }{"admin": {true, true}, "ben": {false, true}, "rita": {true, false}} {
+	for who, want := range map[string]struct{ hidden, address bool }{
+		"admin": {true, true},
+		"ben":   {false, true},
+		"rita":  {true, false},
+	} {
 		password := map[string]string{"admin": adminPassword}[who]
 		if password == "" {
 			password = who + "-password"
@@ -210,8 +236,10 @@ func TestAuditAccess(t *testing.T) {
 		as := []string{"Authorization", basicAuth(who, password)}
 		for _, path := range []string{"/organizations/acme/audit/", "/organizations/acme/audit/_export"} {
 			a := s.raw("GET", path, "", as...)
-			if a.status != 200 || !strings.Contains(a.body, "open-key") || strings.Contains(a.body, "hidden-key") != want.hidden || strings.Contains(a.body, "127.0.0.1") != want.address {
-				t.Errorf("%s as %s: %d, hidden %t, address %t", path, who, a.status, strings.Contains(a.body, "hidden-key"), strings.Contains(a.body, "127.0.0.1"))
+			if a.status != 200 || !strings.Contains(a.body, "open-key") ||
+				strings.Contains(a.body, "hidden-key") != want.hidden || strings.Contains(a.body, "127.0.0.1") != want.address {
+				t.Errorf("%s as %s: %d, hidden %t, address %t",
+					path, who, a.status, strings.Contains(a.body, "hidden-key"), strings.Contains(a.body, "127.0.0.1"))
 			}
 		}
 		wantSite := http.StatusForbidden
@@ -232,7 +260,8 @@ func TestAuditHoldsNoSecret(t *testing.T) {
 	const planted = "pl4nted"
 	s := newSite(t).seed()
 	secret := `{"secret": true, "default": "pl4nted-d", "enum": ["pl4nted-e", "pl4nted-1", "pl4nted-2", {"a": ["pl4nted-5"]}]}`
-	web := strings.Replace(strings.ReplaceAll(webApplication, "s3cret-default", "pl4nted-default"), `"name": "web"`, `"name": "web2"`, 1)
+	web := strings.Replace(strings.ReplaceAll(webApplication, "s3cret-default", "pl4nted-default"),
+		`"name": "web"`, `"name": "web2"`, 1)
 	web = strings.Replace(web, `"parameters"`, `"users": [{"name": "u", "password": "pl4nted-user"}], "parameters"`, 1)
 	hook := `{"name": "h", "method": "POST", "protocol": "HTTPS", "serverName": "example.org", "authenticationMethod": "BASIC_AUTH", "username": "u",
 		"token": "pl4nted-token", "headers": [{"name": "X", "value": "pl4nted-header", "secret": true}, {"name": "Authorization", "value": "Bearer pl4nted-bearer", "secret": false}], "parameters": [{"name": "p", "value": "pl4nted-param", "secret": true}]}`
@@ -240,21 +269,28 @@ func TestAuditHoldsNoSecret(t *testing.T) {
 		{"POST", orgSettings, `{"key": "s", "value": "pl4nted-1", "schema": ` + secret + `}`},
 		{"PUT", orgSettings + "s", `{"value": "pl4nted-2"}`},
 		{"POST", orgSettings, `{"key": "tls_key", "value": "pl4nted-3"}`}, // secret by the parameter of an application
-		{"PUT", orgSettings, `{"newOrUpdatedSettings": [{"key": "tls_key", "value": "pl4nted-4"}, {"key": "s", "value": {"a": ["pl4nted-5"]}, "schema": ` + secret + `}]}`},
+		{"PUT", orgSettings,
+			`{"newOrUpdatedSettings": [{"key": "tls_key", "value": "pl4nted-4"}, {"key": "s", "value": {"a": ["pl4nted-5"]}, "schema": ` + secret + `}]}`},
 		{"DELETE", orgSettings + "s", ""},
 		{"DELETE", orgSettings + "tls_key", ""},
 		{"POST", "/organizations/acme/applications/", web},
-		{"PUT", "/organizations/acme/applications/web2", `{"users": [{"name": "u", "password": "pl4nted-user2"}, {"name": "v", "password": "pl4nted-user3"}]}`},
+		{"PUT", "/organizations/acme/applications/web2",
+			`{"users": [{"name": "u", "password": "pl4nted-user2"}, {"name": "v", "password": "pl4nted-user3"}]}`},
 		{"DELETE", "/organizations/acme/applications/web2", ""},
 		{"POST", "/organizations/acme/webhooks/", hook},
-		{"PUT", "/organizations/acme/webhooks/h", `{"token": "pl4nted-token2", "headers": [{"name": "X", "value": "pl4nted-header2", "secret": true}, {"name": "Authorization", "value": "Bearer pl4nted-bearer2", "secret": false}]}`},
-		{"PUT", "/organizations/acme/webhooks/h", `{"headers": [], "parameters": [{"name": "api_key", "value": "pl4nted-key", "secret": false}], "signingSecret": "whsec_pl4ntedpl4ntedpl4ntedpl4ntedpl4n"}`},
-		{"POST", "/organizations/acme/jobs/", `{"name": "j", "action": "NOTE", "operation": {"operation": "MAIL", "arguments": ["pl4nted-job"]}}`},
+		{"PUT", "/organizations/acme/webhooks/h",
+			`{"token": "pl4nted-token2", "headers": [{"name": "X", "value": "pl4nted-header2", "secret": true}, {"name": "Authorization", "value": "Bearer pl4nted-bearer2", "secret": false}]}`},
+		{"PUT", "/organizations/acme/webhooks/h",
+			`{"headers": [], "parameters": [{"name": "api_key", "value": "pl4nted-key", "secret": false}], "signingSecret": "whsec_pl4ntedpl4ntedpl4ntedpl4ntedpl4n"}`},
+		{"POST", "/organizations/acme/jobs/",
+			`{"name": "j", "action": "NOTE", "operation": {"operation": "MAIL", "arguments": ["pl4nted-job"]}}`},
 		{"POST", orgSettings, `{"key": "broker", "value": {"at": "amqp://u:pl4nted-amqp@example.org/"}}`},
 		{"PUT", orgSettings + "broker", `{"value": "amqp://u:pl4nted-amqp2@example.org/"}`},
-		{"POST", "/organizations/acme/notifications/", `{"name": "n", "channel": "mail", "value": "{\"password\": \"pl4nted-channel\"}"}`},
+		{"POST", "/organizations/acme/notifications/",
+			`{"name": "n", "channel": "mail", "value": "{\"password\": \"pl4nted-channel\"}"}`},
 		{"PUT", "/organizations/acme/notifications/n", `{"value": "{\"password\": \"pl4nted-channel2\"}"}`},
-		{"POST", "/organizations/acme/applications/web/gits/", `{"name": "g", "endpoint": "https://u:pl4nted-endpoint@example.org/g", "token": "pl4nted-git"}`},
+		{"POST", "/organizations/acme/applications/web/gits/",
+			`{"name": "g", "endpoint": "https://u:pl4nted-endpoint@example.org/g", "token": "pl4nted-git"}`},
 		{"POST", "/users/", `{"username": "eve", "password": "pl4nted-password"}`},
 		{"PUT", "/users/eve/password", `{"password": "pl4nted-password2"}`},
 		{"POST", "/account/sessions/", `{}`},
@@ -264,9 +300,14 @@ func TestAuditHoldsNoSecret(t *testing.T) {
 		}
 	}
 	var tokens []string
-	for _, w := range [][2]string{{"POST /organizations/acme/applicationkeys/", `{"name": "k", "method": "TOKEN", "group": "users"}`},
-		{"POST /organizations/acme/applicationkeys/", `{"name": "b", "method": "BASIC_AUTH", "group": "users"}`}, {"PUT /organizations/acme/applicationkeys/k/_reset", ""},
-		{"POST /organizations/acme/access", ""}, {"POST /organizations/acme/environments/Dev/enrolltokens/", `{}`}} {
+	for _, w := range [][2]string{
+		{"POST /organizations/acme/applicationkeys/", `{"name": "k", "method": "TOKEN", "group": "users"}`},
+		{"POST /organizations/acme/applicationkeys/", `{"name": "b", "method": "BASIC_AUTH", "group": "users"}`},
+
+		{"PUT /organizations/acme/applicationkeys/k/_reset", ""},
+		{"POST /organizations/acme/access", ""},
+		{"POST /organizations/acme/environments/Dev/enrolltokens/", `{}`},
+	} {
 		method, path, _ := strings.Cut(w[0], " ")
 		a := s.raw(method, path, w[1])
 		var doc struct{ Token, SecretKey string }
@@ -285,9 +326,15 @@ func TestAuditHoldsNoSecret(t *testing.T) {
 		}
 	}
 	for _, log := range state.Logs(s.db.Local()) {
-		state.ReadLog(s.db.Local(), log, state.LogRange{}, func(l state.LogRecord) bool { look(log, string(l.Data)); return true })
+		state.ReadLog(s.db.Local(), log, state.LogRange{}, func(l state.LogRecord) bool {
+			look(log, string(l.Data))
+			return true
+		})
 	}
-	for _, path := range []string{"/audit/", "/audit/_export", "/organizations/acme/audit/", "/organizations/acme/audit/_export", "/organizations/acme/events", "/organizations/acme/other/"} {
+	for _, path := range []string{
+		"/audit/", "/audit/_export", "/organizations/acme/audit/", "/organizations/acme/audit/_export",
+		"/organizations/acme/events", "/organizations/acme/other/",
+	} {
 		look(path, s.raw("GET", path, "").body)
 	}
 	if looked < 30 {
@@ -296,8 +343,8 @@ func TestAuditHoldsNoSecret(t *testing.T) {
 	look("the log", s.log.String())
 }
 
-// TestReadingSecretsIsRecorded checks that reading secrets is recorded once for repeated reads, and not for masked ones. If
-// recording fails, secrets are masked.
+// TestReadingSecretsIsRecorded checks that reading secrets is recorded once for repeated reads, and not for masked
+// ones. If recording fails, secrets are masked.
 func TestReadingSecretsIsRecorded(t *testing.T) {
 	t.Parallel()
 	fail := false
@@ -342,7 +389,10 @@ func TestReadingSecretsIsRecorded(t *testing.T) {
 		}
 	}
 	// The response to a write shows what the caller did not send.
-	for body, want := range map[string]bool{`{"value": "hunter3"}`: false, `{"schema": {"secret": true, "type": "string"}}`: true} {
+	for body, want := range map[string]bool{
+		`{"value": "hunter3"}`:                           false,
+		`{"schema": {"secret": true, "type": "string"}}`: true,
+	} {
 		s.do("PUT", orgSettings+"s", body)
 		if log := s.logOf("acme"); log[len(log)-1].Read != want {
 			t.Errorf("PUT %s: the record says that secrets were read: %v", body, !want)
@@ -352,10 +402,12 @@ func TestReadingSecretsIsRecorded(t *testing.T) {
 	if a := s.raw("GET", orgSettings+"?key=s", ""); a.status != 200 || !strings.Contains(a.body, "hunter3") {
 		t.Errorf("what is in the record already: %d %s", a.status, a.body)
 	}
-	if a := s.raw("GET", "/organizations/acme/applications/web/parameters/", ""); a.status != 200 || strings.Contains(a.body, "s3cret") {
+	if a := s.raw("GET", "/organizations/acme/applications/web/parameters/", ""); a.status != 200 ||
+		strings.Contains(a.body, "s3cret") {
 		t.Errorf("not recorded, and shown: %d %s", a.status, a.body)
 	}
-	if a := s.raw("GET", "/organizations/acme", ""); a.status != 200 || strings.Contains(a.body, "secretKey") || strings.Contains(a.body, "hunter2") {
+	if a := s.raw("GET", "/organizations/acme", ""); a.status != 200 || strings.Contains(a.body, "secretKey") ||
+		strings.Contains(a.body, "hunter2") {
 		t.Errorf("not recorded, and shown: %d %s", a.status, a.body)
 	}
 	fail = false
@@ -369,9 +421,15 @@ func TestAuditOfKeys(t *testing.T) {
 	t.Parallel()
 	s := newSite(t).seed()
 	var key struct{ Token string }
-	s.call(s.admin, client.Op{Name: "applicationkeys.create", Params: map[string]string{"org": "acme"}, Body: map[string]any{"name": "ci", "method": "TOKEN", "group": "users"}}, &key)
-	s.raw("POST", orgSettings, `{"key": "a", "value": 1}`, "Authorization", "", "X-ComodIT-AppKey", key.Token, "User-Agent", "x")
-	if rec := s.lastOf("acme"); rec.Actor != "key ci" || rec.Kind != model.ActorKey || rec.Message != "created settings/a" {
+	s.call(s.admin, client.Op{
+		Name:   "applicationkeys.create",
+		Params: map[string]string{"org": "acme"},
+		Body:   map[string]any{"name": "ci", "method": "TOKEN", "group": "users"},
+	}, &key)
+	s.raw("POST", orgSettings, `{"key": "a", "value": 1}`, "Authorization", "",
+		"X-ComodIT-AppKey", key.Token, "User-Agent", "x")
+	if rec := s.lastOf("acme"); rec.Actor != "key ci" || rec.Kind != model.ActorKey ||
+		rec.Message != "created settings/a" {
 		t.Errorf("%+v", rec)
 	}
 }
@@ -405,16 +463,20 @@ func TestOtherWritesAreAudited(t *testing.T) {
 	do("POST", inAcme+"/distributions/os/thumb", anyUpload, "Content-Type", "multipart/form-data; boundary=B")
 	s.user("eve", "", "")
 	do("PUT", "/users/eve", `{"fullname": "Eve"}`)
-	if rec := s.lastOf(""); len(rec.Changes) != 1 || rec.Changes[0].Object != "users/eve" || len(rec.Changes[0].Fields) != 1 {
+	if rec := s.lastOf(""); len(rec.Changes) != 1 || rec.Changes[0].Object != "users/eve" ||
+		len(rec.Changes[0].Fields) != 1 {
 		t.Errorf("%+v", rec)
 	}
-	do("DELETE", "/users/eve/identities/"+do("POST", "/users/eve/identities/", `{"issuer": "https://op.example.org", "subject": "1"}`).UUID, "")
+	do("DELETE", "/users/eve/identities/"+
+		do("POST", "/users/eve/identities/", `{"issuer": "https://op.example.org", "subject": "1"}`).UUID, "")
 	id := do("POST", "/users/admin/identities/", `{"issuer": "https://op.example.org", "subject": "2"}`).UUID
 	do("DELETE", "/account/identities/"+id, "")
-	do("DELETE", inAcme+"/environments/Dev/enrolltokens/"+do("POST", inAcme+"/environments/Dev/enrolltokens/", `{}`).ID, "")
+	do("DELETE",
+		inAcme+"/environments/Dev/enrolltokens/"+do("POST", inAcme+"/environments/Dev/enrolltokens/", `{}`).ID, "")
 	do("PUT", inAcme+"/groups/users", `{"users": [{"username": "tom"}]}`)
 	var list struct{ Items []struct{ UUID string } }
-	if err := json.Unmarshal([]byte(s.raw("GET", inAcme+"/invitations/", "").body), &list); err != nil || len(list.Items) != 1 {
+	if err := json.Unmarshal([]byte(s.raw("GET", inAcme+"/invitations/", "").body), &list); err != nil ||
+		len(list.Items) != 1 {
 		t.Fatalf("%+v, %v", list, err)
 	}
 	do("DELETE", inAcme+"/invitations/"+list.Items[0].UUID, "")
@@ -471,13 +533,15 @@ func TestDeliveriesAreListed(t *testing.T) {
 	}
 	a := s.raw("POST", hooks, `{"name": "h", "serverName": "hooks.example.org", "events": ["host.*"]}`)
 	var doc struct{ SigningSecret, UUID string }
-	if err := json.Unmarshal([]byte(a.body), &doc); err != nil || !strings.HasPrefix(doc.SigningSecret, model.SigningPrefix) {
+	if err := json.Unmarshal([]byte(a.body), &doc); err != nil ||
+		!strings.HasPrefix(doc.SigningSecret, model.SigningPrefix) {
 		t.Fatalf("%d %s", a.status, a.body)
 	}
 	if a := s.raw("GET", hooks+"h?obfuscate=true", ""); strings.Contains(a.body, doc.SigningSecret) {
 		t.Errorf("shown: %s", a.body)
 	}
-	if a := s.raw("PUT", hooks+"h", `{"signingSecret": "********", "description": "d"}`); !strings.Contains(a.body, doc.SigningSecret) {
+	if a := s.raw("PUT", hooks+"h", `{"signingSecret": "********", "description": "d"}`); !strings.Contains(a.body,
+		doc.SigningSecret) {
 		t.Errorf("the mask that was sent back changed it: %s", a.body)
 	}
 	s.update(func(tx *state.Tx) error {
@@ -485,16 +549,24 @@ func TestDeliveriesAreListed(t *testing.T) {
 		if err != nil {
 			return err
 		}
-		if err := state.Put(tx, &model.Delivery{ID: "msg_1", OrgID: o.ID, HookID: doc.UUID, Kind: "host.created", Object: "X"}); err != nil {
+		if err := state.Put(tx, &model.Delivery{
+			ID:     "msg_1",
+			OrgID:  o.ID,
+			HookID: doc.UUID,
+			Kind:   "host.created",
+			Object: "X",
+		}); err != nil {
 			return err
 		}
-		return notify.RecordAttempt(tx, &notify.Message{ID: "msg_1", Deliveries: []model.Delivery{{ID: "msg_1"}}}, model.DeliveryRecord{URL: "https://hooks.example.org", Status: 503, Error: "it answered 503"}, 0)
+		return notify.RecordAttempt(tx, &notify.Message{ID: "msg_1", Deliveries: []model.Delivery{{ID: "msg_1"}}},
+			model.DeliveryRecord{URL: "https://hooks.example.org", Status: 503, Error: "it answered 503"}, 0)
 	})
 	var list spec.DeliveryList
 	if err := json.Unmarshal([]byte(s.raw("GET", hooks+"h/deliveries/", "").body), &list); err != nil {
 		t.Fatal(err)
 	}
-	if list.Count != 1 || list.Items[0].ID != "msg_1" || list.Items[0].Status != 503 || list.Items[0].Next == "" || list.Waiting != 1 || list.Failing == "" || list.Error != "it answered 503" {
+	if list.Count != 1 || list.Items[0].ID != "msg_1" || list.Items[0].Status != 503 || list.Items[0].Next == "" ||
+		list.Waiting != 1 || list.Failing == "" || list.Error != "it answered 503" {
 		t.Errorf("%+v", list)
 	}
 	if rec := s.logOf("acme"); strings.Contains(fmt.Sprint(rec), doc.SigningSecret) {

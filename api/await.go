@@ -9,13 +9,15 @@ import (
 	"github.com/muster-hq/muster/fsm/state"
 )
 
-// rolloutPause returns the shortest time between two reads of the pending changes, as thousands of hosts may report at once.
+// rolloutPause returns the shortest time between two reads of the pending changes, as thousands of hosts may report at
+// once.
 func rolloutPause(pending int) time.Duration {
 	return time.Duration(min(pending, 50)) * time.Millisecond
 }
 
-// awaitRollout waits up to c.wait until the changes that the write caused are processed, and sets a header with their progress. It ignores
-// hosts that the caller may not read. Since the write is done, an error only leaves out the header.
+// awaitRollout waits up to c.wait until the changes that the write caused are processed, and sets a header with their
+// progress. It ignores hosts that the caller may not read. Since the write is done, an error only leaves out the
+// header.
 func (c *call) awaitRollout(id string, index uint64) {
 	view, err := c.srv.cfg.Store.Local().Await(c.req.Context(), index)
 	if err != nil {
@@ -56,7 +58,8 @@ func (c *call) awaitRollout(id string, index uint64) {
 	}
 }
 
-// awaitReplayedRollout waits for the rollout of a write whose response is sent again, since the client did not get the first one.
+// awaitReplayedRollout waits for the rollout of a write whose response is sent again, since the client did not get the
+// first one.
 func (c *call) awaitReplayedRollout(id string, index uint64) {
 	c.setRolloutHeader(id)
 	if id != "" && c.wait > 0 && c.endpoint.after == nil {

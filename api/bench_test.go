@@ -38,7 +38,10 @@ func BenchmarkRead(b *testing.B) {
 			return err
 		}
 		for n := range 100 {
-			h := model.Host{Name: fmt.Sprintf("host%03d", n), Settings: []model.Setting{{Key: "port", Value: []byte("80")}, {Key: "role", Value: []byte(`"web"`)}}}
+			h := model.Host{
+				Name:     fmt.Sprintf("host%03d", n),
+				Settings: []model.Setting{{Key: "port", Value: []byte("80")}, {Key: "role", Value: []byte(`"web"`)}},
+			}
 			if _, err := orchestrate.CreateHost(tx, o.ID, e.ID, h); err != nil {
 				return err
 			}
@@ -80,7 +83,8 @@ func BenchmarkBulk(b *testing.B) {
 		if _, err := orchestrate.CreateEnvironment(tx, o.ID, model.Environment{Name: "Dev"}); err != nil {
 			return err
 		}
-		k, err := account.CreateApplicationKey(tx, o.ID, model.ApplicationKey{Name: "k", Method: model.KeyToken, Group: "users"}, "")
+		k, err := account.CreateApplicationKey(tx, o.ID,
+			model.ApplicationKey{Name: "k", Method: model.KeyToken, Group: "users"}, "")
 		token = k.Token
 		return err
 	})

@@ -14,8 +14,8 @@ import (
 	"github.com/muster-hq/muster/fsm/state/statetest"
 )
 
-// BenchmarkWrite measures a PUT of a setting of 1 KiB with an application key, including encoding, decoding and applying the
-// commit, but without network, log and other nodes. It also reports the size of the commit.
+// BenchmarkWrite measures a PUT of a setting of 1 KiB with an application key, including encoding, decoding and
+// applying the commit, but without network, log and other nodes. It also reports the size of the commit.
 func BenchmarkWrite(b *testing.B) {
 	db := statetest.New(b, orchestrate.Tables()...)
 	a, err := api.New(api.Config{Store: db, Log: newLog()})
@@ -33,10 +33,13 @@ func BenchmarkWrite(b *testing.B) {
 		if err != nil {
 			return err
 		}
-		if key, err = account.CreateApplicationKey(tx, o.ID, model.ApplicationKey{Name: "bench", Method: model.KeyToken, Group: "users"}, "admin"); err != nil {
+		key, err = account.CreateApplicationKey(tx, o.ID,
+			model.ApplicationKey{Name: "bench", Method: model.KeyToken, Group: "users"}, "admin")
+		if err != nil {
 			return err
 		}
-		_, err = orchestrate.CreateSetting(tx, lookup.OwnerOf(o), model.Setting{Key: "motd", Value: []byte(value("ab"))}, orchestrate.Trigger{})
+		_, err = orchestrate.CreateSetting(tx, lookup.OwnerOf(o),
+			model.Setting{Key: "motd", Value: []byte(value("ab"))}, orchestrate.Trigger{})
 		return err
 	})
 	if err != nil {

@@ -71,7 +71,8 @@ func (c *call) admitBody() error {
 	return c.holdBytes(decoderBytes)
 }
 
-// admitDecoding waits until the body may be decoded. A document can take a hundred times the memory of its JSON, and its patterns are compiled.
+// admitDecoding waits until the body may be decoded. A document can take a hundred times the memory of its JSON, and
+// its patterns are compiled.
 func (c *call) admitDecoding() error {
 	if kind := c.endpoint.body; kind == largeBody || (len(c.body) > smallContent && !kind.isUpload()) {
 		return c.admit(c.party())
@@ -85,9 +86,13 @@ func (c *call) readBody() error {
 	if want == noBody || c.gates.stored != nil {
 		return nil
 	}
-	if coding := c.req.Header.Get("Content-Encoding"); coding != "" && coding != "identity" { // gzip and zstd are already decoded
+	// gzip and zstd are already decoded
+	if coding := c.req.Header.Get("Content-Encoding"); coding != "" && coding != "identity" {
 		c.header.Set("Accept-Encoding", "gzip, zstd")
-		return &statusError{http.StatusUnsupportedMediaType, model.Errorf(model.Invalid, "Content-Encoding: %q is not supported: send gzip, zstd, or the body as it is", coding)}
+		return &statusError{
+			http.StatusUnsupportedMediaType,
+			model.Errorf(model.Invalid, "Content-Encoding: %q is not supported: send gzip, zstd, or the body as it is", coding),
+		}
 	}
 	if want == streamBody {
 		c.req.Body = c.unread
@@ -102,7 +107,13 @@ func (c *call) readBody() error {
 	if err := c.admitBody(); err != nil {
 		return err
 	}
-	pace := &pacedBody{ReadCloser: c.unread, rc: http.NewResponseController(c.writer), start: time.Now(), length: c.req.ContentLength, hold: c.holdBytes}
+	pace := &pacedBody{
+		ReadCloser: c.unread,
+		rc:         http.NewResponseController(c.writer),
+		start:      time.Now(),
+		length:     c.req.ContentLength,
+		hold:       c.holdBytes,
+	}
 	c.req.Body = http.MaxBytesReader(c.writer, pace, limit+64<<10)
 	err := c.readWithin(want, limit)
 	c.req.Body = (unadmittedBody{})
@@ -175,7 +186,11 @@ func bodyError(err error, limit int64) error {
 	if errors.As(err, new(*http.MaxBytesError)) {
 		return model.Errorf(model.TooLarge, "the body is larger than %d bytes", limit)
 	}
-	return &model.Error{Code: model.Invalid, Messages: []string{"the body broke off before its end, or is not what Content-Encoding says"}, Err: err}
+	return &model.Error{
+		Code:     model.Invalid,
+		Messages: []string{"the body broke off before its end, or is not what Content-Encoding says"},
+		Err:      err,
+	}
 }
 
 // The minimum rate of a body: after bodyGrace its average must be minRate bytes a second. So a client that sends a
@@ -228,5 +243,6 @@ func (b *pacedBody) cause(err error) error {
 		return err
 	}
 	return &statusError{http.StatusRequestTimeout, model.Errorf(model.Invalid,
-		"the body comes too slowly: %d bytes in %s, and at least %d a second are waited for", b.n, time.Since(b.start).Round(time.Second), minRate)}
+		"the body comes too slowly: %d bytes in %s, and at least %d a second are waited for",
+		b.n, time.Since(b.start).Round(time.Second), minRate)}
 }

@@ -16,17 +16,28 @@ const installerAudit = "installer of "
 // maxReportSubject is the length in bytes of a step's name or a question.
 const maxReportSubject = 1024
 
-// bootEndpoints returns the endpoints for installers. They need no credentials, since their addresses are secrets. They work during
-// a suspension, since an installation that is cut off leaves a machine that does not boot.
+// bootEndpoints returns the endpoints for installers. They need no credentials, since their addresses are secrets. They
+// work during a suspension, since an installation that is cut off leaves a machine that does not boot.
 func bootEndpoints() map[string]endpoint {
-	forInstaller := func(secrets secrecy, body bodyKind, run func(c *call, r state.Reader, i *model.InstanceRow) (any, error)) endpoint {
-		return endpoint{secrets: secrets, audit: auditsItself, body: body, whileSuspended: true, owner: ownerOfBootLink, run: func(c *call, view *state.View, _ scope) (any, error) {
-			i, err := orchestrate.InstanceOfBootLink(view, c.params["link"])
-			if err != nil {
-				return nil, err
-			}
-			return run(c, view, i)
-		}}
+	forInstaller := func(
+		secrets secrecy,
+		body bodyKind,
+		run func(c *call, r state.Reader, i *model.InstanceRow) (any, error),
+	) endpoint {
+		return endpoint{
+			secrets:        secrets,
+			audit:          auditsItself,
+			body:           body,
+			whileSuspended: true,
+			owner:          ownerOfBootLink,
+			run: func(c *call, view *state.View, _ scope) (any, error) {
+				i, err := orchestrate.InstanceOfBootLink(view, c.params["link"])
+				if err != nil {
+					return nil, err
+				}
+				return run(c, view, i)
+			},
+		}
 	}
 	return map[string]endpoint{
 		"boot.files.show": forInstaller(holdsSecrets, noBody, showBootFile),
@@ -43,7 +54,8 @@ func ownerOfBootLink(c *call, r state.Reader) (string, error) {
 	return i.OrgID, nil
 }
 
-// previewBoot returns what templates get when they are rendered for people: the token and the addresses of the job are masked.
+// previewBoot returns what templates get when they are rendered for people: the token and the addresses of the job are
+// masked.
 func (c *call) previewBoot(r state.Reader, at scope) plan.Boot {
 	boot, _ := c.srv.cfg.Machines.Boot(r, at.org.ID, at.host.ID) // errors concern the secrets
 	boot.Link = ""
@@ -112,8 +124,8 @@ func (c *call) asInstaller(message string, write func(tx *state.Tx, i *model.Ins
 	})
 }
 
-// reportInstallation records the progress of an installer. The body is its log, of which the end is kept. For a step or a question,
-// its first line names that.
+// reportInstallation records the progress of an installer. The body is its log, of which the end is kept. For a step or
+// a question, its first line names that.
 func reportInstallation(c *call, r state.Reader, i *model.InstanceRow) (any, error) {
 	status := c.params["status"]
 	log := string(c.body)
@@ -126,10 +138,12 @@ func reportInstallation(c *call, r state.Reader, i *model.InstanceRow) (any, err
 			subject = strings.TrimSpace(plan.MaskMachineOutput(r, i.HostID, subject))
 		}
 		if subject == "" || len(subject) > maxReportSubject {
-			return nil, model.Errorf(model.Invalid, "the first line of the body must name the %s, in at most %d bytes", status, maxReportSubject)
+			return nil, model.Errorf(model.Invalid, "the first line of the body must name the %s, in at most %d bytes",
+				status, maxReportSubject)
 		}
 	default:
-		return nil, model.Errorf(model.Invalid, "an installer reports started, step, question, done or failed, not %q", status)
+		return nil, model.Errorf(model.Invalid, "an installer reports started, step, question, done or failed, not %q",
+			status)
 	}
 	cut := len(log) >= plan.MaxMasked
 	log = plan.StripEscapes(log)

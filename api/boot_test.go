@@ -26,12 +26,21 @@ func newInstallation(t *testing.T, settings, template string) *installation {
 	s := &installation{site: newSite(t, withMachines).seed()}
 	s.play([]exchange{
 		{"POST", inAcme + "/settings/", `{"key": "pw", "value": "s3cret", "schema": {"secret": true}}`, 201, ""},
-		{"POST", inAcme + "/platforms/?default=true", `{"name": "vms", "driver": {"className": "sim"}}`, 201, `"name":"machine.fmt"`},
-		{"POST", inAcme + "/distributions/", `{"name": "linux", "files": [{"name": "ks"}], "settings": [` + settings + `]}`, 201, ""},
-		{"POST", inAcme + "/applications/", `{"name": "db", "packages": [{"name": "pg"}], "services": [{"name": "pgd"}, {"name": "off", "enabled": false}]}`, 201, ""},
-		{"POST", inAcme + "/environments/Dev/hosts/", `{"name": "vm", "platform": "vms", "distribution": "linux", "applications": ["db"]}`, 201, ""},
+		{"POST", inAcme + "/platforms/?default=true", `{"name": "vms", "driver": {"className": "sim"}}`,
+			201, `"name":"machine.fmt"`},
+		{"POST", inAcme + "/distributions/",
+			`{"name": "linux", "files": [{"name": "ks"}], "settings": [` + settings + `]}`, 201, ""},
+		{"POST", inAcme + "/applications/",
+			`{"name": "db", "packages": [{"name": "pg"}], "services": [{"name": "pgd"}, {"name": "off", "enabled": false}]}`,
+			201, ""},
+		{"POST", inAcme + "/environments/Dev/hosts/",
+			`{"name": "vm", "platform": "vms", "distribution": "linux", "applications": ["db"]}`, 201, ""},
 	})
-	op := client.Op{Name: "files.content.set", Level: "distribution", Params: map[string]string{"org": "acme", "dist": "linux", "file": "ks"}}
+	op := client.Op{
+		Name:   "files.content.set",
+		Level:  "distribution",
+		Params: map[string]string{"org": "acme", "dist": "linux", "file": "ks"},
+	}
 	if err := s.admin.Upload(t.Context(), op, "ks", []byte(template)); err != nil {
 		t.Fatal(err)
 	}
@@ -78,12 +87,16 @@ func TestMachineTemplatesGetTheVariablesOfExports(t *testing.T) {
 		{"POST", installed + "/settings/", `{"key": "prompt", "value": "${PWD}"}`, 201, ""},
 		{"POST", installed + "/settings/", `{"key": "kernel", "value": "of an application"}`, 201, ""},
 		{"GET", installed + "/platform/files/machine.fmt", "", 200, "vm in a"},
-		{"POST", installed + "/_preview", `{"template": "${_mode} ${_distribution.vmlinuzPath} ${_agent.token}"}`, 200, "create /i686/vmlinuz ********"},
+		{"POST", installed + "/_preview", `{"template": "${_mode} ${_distribution.vmlinuzPath} ${_agent.token}"}`,
+			200, "create /i686/vmlinuz ********"},
 		{"GET", installed + "/distribution/files/ks", "", 200, "ks=http://node/api/boot/********/files/ks /i686/"},
 	})
 	s.installer("GET", "/files/ks", "", 200,
-		"ks=http://node/api"+s.link+"/files/ks /i686/vmlinuz "+s.instance.HostID+" pg pgd unused node http://node/agent/install.sh ${x ${PWD}")
-	s.play([]exchange{{"POST", installed + "/distribution/settings/", `{"key": "kernel_params", "value": "of ${_host.name}"}`, 201, ""}})
+		"ks=http://node/api"+s.link+"/files/ks /i686/vmlinuz "+s.instance.HostID+
+			" pg pgd unused node http://node/agent/install.sh ${x ${PWD}")
+	s.play([]exchange{{
+		"POST", installed + "/distribution/settings/", `{"key": "kernel_params", "value": "of ${_host.name}"}`, 201, "",
+	}})
 	s.installer("GET", "/files/ks", "", 200, "of vm /i686")
 }
 
@@ -108,7 +121,10 @@ func TestInstallerAddressesWorkUntilEnrollment(t *testing.T) {
 		return state.Put(tx, i)
 	})
 	s.installer("GET", "/files/ks", "", 404, "invalid")
-	s.play([]exchange{{"DELETE", installed + "/instance/", "", 204, ""}, {"POST", installed + "/instance/", "{}", 201, ""}})
+	s.play([]exchange{
+		{"DELETE", installed + "/instance/", "", 204, ""},
+		{"POST", installed + "/instance/", "{}", 201, ""},
+	})
 	s.installer("GET", "/token", "", 404, "invalid")
 }
 
@@ -116,7 +132,8 @@ func TestFailedInstallerLeavesItsLogWithoutSecrets(t *testing.T) {
 	t.Parallel()
 	s := newInstallation(t, "", "")
 	s.installer("POST", "/report/failed", strings.Repeat("x", 1<<20+1), 413, "")
-	s.installer("POST", "/report/failed", strings.Repeat("noise\n", 20000)+"\x1b[31ms3cret\xff /api"+s.link+"/token: no disk\n", 200, "")
+	s.installer("POST", "/report/failed",
+		strings.Repeat("noise\n", 20000)+"\x1b[31ms3cret\xff /api"+s.link+"/token: no disk\n", 200, "")
 	w, _ := state.Get[model.MachineWork](s.db.Local(), s.instance.ID)
 	if !w.Failed || !strings.HasSuffix(w.Console, "noise\n********? /api/boot/********/token: no disk\n") {
 		t.Errorf("failed: %v, log: %q", w.Failed, w.Console[max(0, len(w.Console)-200):])
@@ -130,9 +147,13 @@ func TestInstallerReportsStepsAndQuestionsWithoutSecrets(t *testing.T) {
 	s.installer("POST", "/report/step", "\nlog", 400, "must name the step")
 	s.installer("POST", "/report/question", strings.Repeat("x", 1025), 400, "at most 1024 bytes")
 	s.installer("POST", "/report/step", "partman", 200, "")
-	s.installer("POST", "/report/question", "Use \x1b[31ms3cret?\n"+strings.Repeat("noise\n", 20000)+"s3cret is wrong\n", 200, "")
-	s.play([]exchange{{"GET", installed + "/instance/", "", 200, `"waiting":"the installer waits at a question: Use ********?"`}})
-	if w, _ := state.Get[model.MachineWork](s.db.Local(), s.instance.ID); !strings.HasSuffix(w.Console, "noise\n******** is wrong\n") {
+	s.installer("POST", "/report/question",
+		"Use \x1b[31ms3cret?\n"+strings.Repeat("noise\n", 20000)+"s3cret is wrong\n", 200, "")
+	s.play([]exchange{{
+		"GET", installed + "/instance/", "", 200, `"waiting":"the installer waits at a question: Use ********?"`,
+	}})
+	if w, _ := state.Get[model.MachineWork](s.db.Local(),
+		s.instance.ID); !strings.HasSuffix(w.Console, "noise\n******** is wrong\n") {
 		t.Errorf("the log ends with %q", w.Console[max(0, len(w.Console)-200):])
 	}
 	s.installer("POST", "/report/step", "s3cret", 200, "")
@@ -157,9 +178,14 @@ func TestErrorsOfMachineTemplatesRevealNoSecret(t *testing.T) {
 
 func TestOneTimeLinkGivesTheTokenOnlyToThoseWhoSeeAllSecrets(t *testing.T) {
 	t.Parallel()
-	for _, template := range []string{"${_agent.token_url}", "${cmdline}", "${_distribution.kernel_params}", `${.vars["_report" + "_url"]}`} {
+	for _, template := range []string{
+		"${_agent.token_url}", "${cmdline}", "${_distribution.kernel_params}", `${.vars["_report" + "_url"]}`,
+	} {
 		s := newInstallation(t, `{"key": "cmdline", "value": "${_urls.ks}"}`, template)
-		op := client.Op{Name: "host.distribution.files.link.show", Params: map[string]string{"org": "acme", "env": "Dev", "host": "vm", "file": "ks"}}
+		op := client.Op{
+			Name:   "host.distribution.files.link.show",
+			Params: map[string]string{"org": "acme", "env": "Dev", "host": "vm", "file": "ks"},
+		}
 		dora := s.user("dora", "users", "acme/Dev")
 		s.join("dora", "readonly", "acme")
 		if err := dora.Call(t.Context(), op, nil); model.CodeOf(err) != model.Forbidden {
@@ -167,7 +193,8 @@ func TestOneTimeLinkGivesTheTokenOnlyToThoseWhoSeeAllSecrets(t *testing.T) {
 		}
 		var link struct{ URL string }
 		s.call(s.admin, op, &link)
-		if a := s.raw("GET", strings.TrimPrefix(link.URL, s.url), ""); !strings.Contains(a.body, s.link) || strings.Contains(a.body, lookup.MaskText) {
+		if a := s.raw("GET", strings.TrimPrefix(link.URL, s.url), ""); !strings.Contains(a.body, s.link) ||
+			strings.Contains(a.body, lookup.MaskText) {
 			t.Errorf("%s: %d %s", template, a.status, a.body)
 		}
 	}
@@ -185,17 +212,20 @@ func TestEveryFlavorAddsAnAnswerFileThatRenders(t *testing.T) {
 			address = "/report/"
 		}
 		s.play([]exchange{
-			{"POST", inAcme + "/distributions/?flavor=" + f.Name, `{"name": "` + f.Name + `", "settings": [{"key": "kickstartName", "value": "mine"}]}`, 201, parameter},
+			{"POST", inAcme + "/distributions/?flavor=" + f.Name,
+				`{"name": "` + f.Name + `", "settings": [{"key": "kickstartName", "value": "mine"}]}`, 201, parameter},
 			{"POST", hosts, `{"name": "` + f.Name + `", "distribution": "` + f.Name + `"}`, 201, ""},
 			{"GET", hosts + f.Name + "/distribution/files/mine", "", 200, address},
 			{"POST", hosts + f.Name + "/distribution/settings/", `{"key": "provision.agent", "value": "none"}`, 201, ""},
 		})
-		if a := s.raw("GET", hosts+f.Name+"/distribution/files/mine", ""); !strings.Contains(a.body, "done") || strings.Contains(a.body, "/agent/install.sh") {
+		if a := s.raw("GET", hosts+f.Name+"/distribution/files/mine", ""); !strings.Contains(a.body, "done") ||
+			strings.Contains(a.body, "/agent/install.sh") {
 			t.Errorf("%s without an agent: %s", f.Name, a.body)
 		}
 	}
 	s.play([]exchange{
-		{"POST", hosts + "debian/distribution/settings/", `{"key": "root_password_hash", "value": "in clear"}`, 400, "root_password_hash"},
+		{"POST", hosts + "debian/distribution/settings/",
+			`{"key": "root_password_hash", "value": "in clear"}`, 400, "root_password_hash"},
 		{"POST", inAcme + "/distributions/?flavor=debian&default=false", `{"name": "bare"}`, 201, `"files":[]`},
 	})
 }
@@ -209,7 +239,8 @@ func TestAnswerFilesHaveAValidHostname(t *testing.T) {
 			continue
 		}
 		s.play([]exchange{
-			{"POST", inAcme + "/distributions/?flavor=" + f.Name, `{"name": "` + f.Name + `", "settings": [{"key": "kickstartName", "value": "mine"}]}`, 201, ""},
+			{"POST", inAcme + "/distributions/?flavor=" + f.Name,
+				`{"name": "` + f.Name + `", "settings": [{"key": "kickstartName", "value": "mine"}]}`, 201, ""},
 			{"POST", hosts, `{"name": "Web__1_` + f.Name + `", "distribution": "` + f.Name + `"}`, 201, ""},
 			{"GET", hosts + "Web__1_" + f.Name + "/distribution/files/mine", "", 200, "web-1-" + f.Name},
 		})
@@ -218,13 +249,17 @@ func TestAnswerFilesHaveAValidHostname(t *testing.T) {
 
 func TestTimelineNamesTheLinesThatInstallTheOldAgent(t *testing.T) {
 	t.Parallel()
-	newInstallation(t, "", "%packages\ncomodit-agent\n%post\n/usr/bin/comodit-agent --uri ${_setup_url}").timelineHas("lines 2, 4 as")
+	newInstallation(t, "",
+		"%packages\ncomodit-agent\n%post\n/usr/bin/comodit-agent --uri ${_setup_url}").timelineHas("lines 2, 4 as")
 }
 
 func TestUserOfOneEnvironmentCreatesNoDistributionFromAnImage(t *testing.T) {
 	t.Parallel()
 	dora := newInstallation(t, "", "").user("dora", "users", "acme/Dev")
-	op := client.Op{Name: "host.instance.create_image", Params: map[string]string{"org": "acme", "env": "Dev", "host": "vm"}}
+	op := client.Op{
+		Name:   "host.instance.create_image",
+		Params: map[string]string{"org": "acme", "env": "Dev", "host": "vm"},
+	}
 	for creates, want := range map[bool]model.Code{true: model.Forbidden, false: model.Conflict} {
 		op.Body = map[string]bool{"createDistribution": creates}
 		if err := dora.Call(t.Context(), op, nil); model.CodeOf(err) != want {
@@ -238,14 +273,23 @@ func TestPlanOfAMachineBindsForEveryFlavor(t *testing.T) {
 	t.Parallel()
 	w := &waveSite{site: newSite(t, withMachines).seed()}
 	const hosts = inAcme + "/environments/Dev/hosts/"
-	w.play([]exchange{{"POST", inAcme + "/platforms/", `{"name": "vms", "driver": {"className": "sim"}, "files": [{"name": "domain"}]}`, 201, ""}})
-	op := client.Op{Name: "files.content.set", Level: "platform", Params: map[string]string{"org": "acme", "plat": "vms", "file": "domain"}}
-	if err := w.admin.Upload(t.Context(), op, "domain", []byte("${_machine_id} ${_libvirt_uuid} ${_path} ${vm_memory}")); err != nil {
+	w.play([]exchange{{
+		"POST", inAcme + "/platforms/",
+		`{"name": "vms", "driver": {"className": "sim"}, "files": [{"name": "domain"}]}`, 201, "",
+	}})
+	op := client.Op{
+		Name:   "files.content.set",
+		Level:  "platform",
+		Params: map[string]string{"org": "acme", "plat": "vms", "file": "domain"},
+	}
+	if err := w.admin.Upload(t.Context(), op, "domain",
+		[]byte("${_machine_id} ${_libvirt_uuid} ${_path} ${vm_memory}")); err != nil {
 		t.Fatal(err)
 	}
 	for _, f := range model.Flavors() {
 		w.play([]exchange{
-			{"POST", inAcme + "/distributions/?flavor=" + f.Name, `{"name": "` + f.Name + `", "settings": [{"key": "image", "value": "base.qcow2"}]}`, 201, ""},
+			{"POST", inAcme + "/distributions/?flavor=" + f.Name,
+				`{"name": "` + f.Name + `", "settings": [{"key": "image", "value": "base.qcow2"}]}`, 201, ""},
 			{"POST", hosts, `{"name": "` + f.Name + `", "platform": "vms", "distribution": "` + f.Name + `"}`, 201, ""},
 		})
 		machine := hosts + f.Name + "/instance/?"

@@ -59,8 +59,12 @@ func (s *Server) serve(g *gin.Context) {
 	c := &call{srv: s, outcome: outcome{writer: g.Writer, header: g.Writer.Header()}, held: &held{}}
 	conn := context.WithValue(g.Request.Context(), callKey{}, c)
 	c.request = request{
-		req: g.Request.WithContext(conn), unread: g.Request.Body, id: requestID(g.Request.Header),
-		address: s.cfg.Login.Proxies.Client(g.Request), began: time.Now(), conn: conn,
+		req:     g.Request.WithContext(conn),
+		unread:  g.Request.Body,
+		id:      requestID(g.Request.Header),
+		address: s.cfg.Login.Proxies.Client(g.Request),
+		began:   time.Now(),
+		conn:    conn,
 	}
 	c.req.Body = unadmittedBody{}
 	defer c.end()
@@ -68,8 +72,10 @@ func (s *Server) serve(g *gin.Context) {
 	c.header.Set(spec.HeaderRequestID, c.id)
 	c.header.Set("Cache-Control", "no-store")
 	c.header.Set("X-Content-Type-Options", "nosniff")
-	c.header.Set("Content-Security-Policy", "default-src 'none'; frame-ancestors 'none'") // a frame would show secrets, given the cookie
-	c.header.Set(gzhttp.HeaderNoCompression, "1")                                         // removed if the response holds no secret
+	// A frame would show secrets, given the cookie.
+	c.header.Set("Content-Security-Policy", "default-src 'none'; frame-ancestors 'none'")
+	// removed if the response holds no secret
+	c.header.Set(gzhttp.HeaderNoCompression, "1")
 	if s.origins.allow(c.header, c.req) {
 		g.Status(http.StatusNoContent)
 		g.Writer.WriteHeaderNow()
@@ -97,8 +103,8 @@ func (s *Server) serve(g *gin.Context) {
 	c.log(g.Writer.Status())
 }
 
-// log writes the request's log line. It bypasses slog.Logger, which looks up the caller's source line: that costs more than the
-// line itself.
+// log writes the request's log line. It bypasses slog.Logger, which looks up the caller's source line: that costs more
+// than the line itself.
 func (c *call) log(status int) {
 	ctx := c.req.Context()
 	to := c.srv.cfg.Log.Handler()
@@ -107,7 +113,8 @@ func (c *call) log(status int) {
 	}
 	now := time.Now()
 	line := slog.NewRecord(now, slog.LevelInfo, "request", 0)
-	line.AddAttrs(slog.String("id", c.id), slog.String("method", c.req.Method), slog.String("path", loggedPath(c.srv.cfg.Root, c.req.URL.Path)),
+	line.AddAttrs(slog.String("id", c.id), slog.String("method", c.req.Method),
+		slog.String("path", loggedPath(c.srv.cfg.Root, c.req.URL.Path)),
 		slog.String("route", c.route.Name), slog.Int("status", status), slog.String("caller", c.caller.name),
 		slog.String("address", c.address.String()), slog.Duration("took", now.Sub(c.began)))
 	if name := c.organizationName(); name != "" {
@@ -128,7 +135,8 @@ func (c *call) recovered(answer func() (reply, error)) (response reply, err erro
 			response = reply{}
 			err = c.timeout(bad)
 		} else if p != nil {
-			c.srv.cfg.Log.Error("a handler panicked", "id", c.id, "route", c.route.Name, "panic", fmt.Sprint(p), "stack", string(debug.Stack()))
+			c.srv.cfg.Log.Error("a handler panicked", "id", c.id, "route", c.route.Name,
+				"panic", fmt.Sprint(p), "stack", string(debug.Stack()))
 			response = reply{}
 			err = model.Errorf(model.Internal, "panic")
 		}
@@ -140,13 +148,22 @@ func (c *call) recovered(answer func() (reply, error)) (response reply, err erro
 // timeout adds a code to the error of an ended context. For a write, it is unknown whether it took effect.
 func (c *call) timeout(err error) error {
 	var e *model.Error
-	if err == nil || (!errors.Is(err, context.DeadlineExceeded) && !errors.Is(err, context.Canceled)) || errors.As(err, &e) {
+	if err == nil || (!errors.Is(err, context.DeadlineExceeded) && !errors.Is(err, context.Canceled)) ||
+		errors.As(err, &e) {
 		return err
 	}
 	if c.isRead() {
-		return &model.Error{Code: model.Unavailable, Messages: []string{"the cluster did not answer in time: try again"}, Err: err}
+		return &model.Error{
+			Code:     model.Unavailable,
+			Messages: []string{"the cluster did not answer in time: try again"},
+			Err:      err,
+		}
 	}
-	return &model.Error{Code: model.Unknown, Messages: []string{"the outcome is not known yet: look before trying again"}, Err: err}
+	return &model.Error{
+		Code:     model.Unknown,
+		Messages: []string{"the outcome is not known yet: look before trying again"},
+		Err:      err,
+	}
 }
 
 // answer finds the endpoint, identifies the caller, and runs the endpoint.
@@ -196,7 +213,8 @@ func (c *call) answer() (reply, error) {
 // runOther runs an endpoint that neither only reads nor is a transaction.
 func (c *call) runOther(view *state.View) (reply, error) {
 	if c.req.Header.Get(spec.HeaderIdempotencyKey) != "" {
-		return reply{}, model.Errorf(model.Invalid, "%s: this request takes no idempotency key: leave the header out", spec.HeaderIdempotencyKey)
+		return reply{}, model.Errorf(model.Invalid, "%s: this request takes no idempotency key: leave the header out",
+			spec.HeaderIdempotencyKey)
 	}
 	if !c.endpoint.ownWait && (c.query.Has("index") || c.query.Has("wait")) {
 		return reply{}, model.Errorf(model.Invalid, "index, wait: this request cannot wait for changes: leave them out")
@@ -227,8 +245,8 @@ func (c *call) runOther(view *state.View) (reply, error) {
 	return c.encode(value)
 }
 
-// authorizeAddress checks an address that is a secret, and counts the request for the organization that it belongs to. It returns the view
-// in which the address was found.
+// authorizeAddress checks an address that is a secret, and counts the request for the organization that it belongs to.
+// It returns the view in which the address was found.
 func (c *call) authorizeAddress() (*state.View, error) {
 	view, err := c.srv.cfg.Store.View(c.req.Context())
 	if err != nil {
@@ -244,5 +262,6 @@ func (c *call) authorizeAddress() (*state.View, error) {
 	if !c.endpoint.whileSuspended && lookup.Suspended(view, orgID) {
 		return nil, errSuspended()
 	}
-	return view, c.take(c.srv.shares.requests, "addresses of "+orgID, "requests of this organization's installers and one-time addresses")
+	return view, c.take(c.srv.shares.requests, "addresses of "+orgID,
+		"requests of this organization's installers and one-time addresses")
 }

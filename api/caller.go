@@ -24,8 +24,8 @@ type caller struct {
 // admin reports whether the caller is an administrator of the site. Keys never are.
 func (c caller) admin() bool { return c.user != nil && c.user.Admin }
 
-// checkStillValid checks the credentials again. So a write does not take effect after its sender was deleted, got another password,
-// or set up one-time codes.
+// checkStillValid checks the credentials again. So a write does not take effect after its sender was deleted, got
+// another password, or set up one-time codes.
 func (c caller) checkStillValid(r state.Reader) error {
 	if c.session != nil {
 		if _, ok := account.LoginKey(r, c.signed); !ok {
@@ -58,11 +58,12 @@ func unauthenticated() error {
 
 // codeNeeded returns the error for a password without a one-time code, if the account needs one.
 func codeNeeded() error {
-	return model.Errorf(model.Unauthenticated, "a one-time code is needed: send it in %s to /account/_verify, and use the JWT in the response", spec.HeaderTOTP)
+	return model.Errorf(model.Unauthenticated,
+		"a one-time code is needed: send it in %s to /account/_verify, and use the JWT in the response", spec.HeaderTOTP)
 }
 
-// authenticate identifies the caller, and returns the view for a reading endpoint. It uses this node's state; only credentials that
-// are unknown there are looked up in the leader's.
+// authenticate identifies the caller, and returns the view for a reading endpoint. It uses this node's state; only
+// credentials that are unknown there are looked up in the leader's.
 func (s *Server) authenticate(c *call) (*state.View, error) {
 	if c.stale() {
 		c.setAgeHeader() // before the state is read, so that the age is not too low
@@ -73,7 +74,8 @@ func (s *Server) authenticate(c *call) (*state.View, error) {
 		return nil, err
 	}
 	if creds.Cookie && !c.isRead() && c.req.Header.Get("Sec-Fetch-Site") == "" && c.req.Header.Get("Origin") == "" {
-		return nil, model.Errorf(model.Forbidden, "a cookie is accepted only with the header Origin, which browsers send: send it, or a JWT in %s", spec.HeaderJWT)
+		return nil, model.Errorf(model.Forbidden,
+			"a cookie is accepted only with the header Origin, which browsers send: send it, or a JWT in %s", spec.HeaderJWT)
 	}
 	attempt, err := s.admit(c, local, creds)
 	if err != nil {
@@ -118,7 +120,8 @@ func (s *Server) recognize(c *call, local *state.View, creds auth.Credentials) (
 	return newest, err
 }
 
-// admit delays callers that guess passwords. Credentials that were verified before are not delayed, and get a nil attempt.
+// admit delays callers that guess passwords. Credentials that were verified before are not delayed, and get a nil
+// attempt.
 func (s *Server) admit(c *call, r state.Reader, creds auth.Credentials) (*auth.Attempt, error) {
 	if len(creds.Users) == 0 {
 		return nil, nil
@@ -127,7 +130,8 @@ func (s *Server) admit(c *call, r state.Reader, creds auth.Credentials) (*auth.A
 		if _, err := account.KeyByAccess(r, login.User, login.Password); err == nil {
 			return nil, nil
 		}
-		if u, err := account.UserByName(r, login.User); err == nil && s.passwords.Remembers(login.User, u.PasswordHash, login.Password) {
+		if u, err := account.UserByName(r, login.User); err == nil &&
+			s.passwords.Remembers(login.User, u.PasswordHash, login.Password) {
 			return nil, nil
 		}
 	}
@@ -145,7 +149,8 @@ func reportAttempt(attempt *auth.Attempt, err error) {
 	attempt.Cancel()
 }
 
-// rateLimitError adds a code and Retry-After to the error for too many login attempts; other errors are returned unchanged.
+// rateLimitError adds a code and Retry-After to the error for too many login attempts; other errors are returned
+// unchanged.
 func rateLimitError(err error) error {
 	var late *auth.DelayError
 	if !errors.As(err, &late) {

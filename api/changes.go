@@ -14,7 +14,9 @@ import (
 )
 
 // withNumber calls f with the change number in the path. Error: NotFound.
-func withNumber[R state.Reader](f func(c *call, r R, at scope, num int) (any, error)) func(c *call, r R, at scope) (any, error) {
+func withNumber[R state.Reader](
+	f func(c *call, r R, at scope, num int) (any, error),
+) func(c *call, r R, at scope) (any, error) {
 	return func(c *call, r R, at scope) (any, error) {
 		num, err := strconv.Atoi(c.params["num"])
 		if err != nil {
@@ -49,30 +51,36 @@ func changeEndpoints() map[string]endpoint {
 			}
 			return spec.ChangeList{List: list(changes), ToCome: document.UpcomingChanges(r, at.org.ID, at.host.ID)}, nil
 		}),
-		"host.changes.show": reading(auth.Read, noSecrets, withNumber(func(c *call, r state.Reader, at scope, num int) (any, error) {
-			change, err := orchestrate.GetChange(r, at.org.ID, at.host.ID, num, c.sees(r, at))
-			if row, ok := state.Get[model.Change](r, change.UUID); ok && c.flag("diff", false) && at.role.May(auth.ReadSecret) && c.rollouts(r, at).Uniform { // stored files have no masks
-				state.Admit(r, at.org.ID)
-				for task, diff := range plan.WrittenDiffs(r, row) {
-					change.Tasks[task].Diff = diff
+		"host.changes.show": reading(auth.Read, noSecrets,
+			withNumber(func(c *call, r state.Reader, at scope, num int) (any, error) {
+				change, err := orchestrate.GetChange(r, at.org.ID, at.host.ID, num, c.sees(r, at))
+				// stored files have no masks
+				if row, ok := state.Get[model.Change](r, change.UUID); ok && c.flag("diff", false) &&
+					at.role.May(auth.ReadSecret) && c.rollouts(r, at).Uniform {
+					state.Admit(r, at.org.ID)
+					for task, diff := range plan.WrittenDiffs(r, row) {
+						change.Tasks[task].Diff = diff
+					}
 				}
-			}
-			return at.withCause(change), err
-		})),
-		"host.changes.delete": acting(auth.Operate, noSecrets, withNumber(func(c *call, tx *state.Tx, at scope, num int) (any, error) {
-			return nil, orchestrate.DeleteChange(tx, at.org.ID, at.host.ID, num)
-		})),
+				return at.withCause(change), err
+			})),
+		"host.changes.delete": acting(auth.Operate, noSecrets,
+			withNumber(func(c *call, tx *state.Tx, at scope, num int) (any, error) {
+				return nil, orchestrate.DeleteChange(tx, at.org.ID, at.host.ID, num)
+			})),
 		"host.changes.clear": acting(auth.Operate, noSecrets, func(c *call, tx *state.Tx, at scope) (any, error) {
 			return nil, orchestrate.DeleteChanges(tx, at.org.ID, at.host.ID, c.flag("processed_only", true))
 		}),
-		"host.changes.cancel": acting(auth.Operate, noSecrets, withNumber(func(c *call, tx *state.Tx, at scope, num int) (any, error) {
-			change, err := orchestrate.CancelChange(tx, at.org.ID, at.host.ID, num)
-			return c.queuedAnswer(tx, at, change, err)
-		})),
-		"host.changes.retry": acting(auth.Operate, noSecrets, withNumber(func(c *call, tx *state.Tx, at scope, num int) (any, error) {
-			change, err := orchestrate.RetryChange(tx, at.org.ID, at.host.ID, num, c.flag("skip_interrupted", false))
-			return c.queuedAnswer(tx, at, change, err)
-		})),
+		"host.changes.cancel": acting(auth.Operate, noSecrets,
+			withNumber(func(c *call, tx *state.Tx, at scope, num int) (any, error) {
+				change, err := orchestrate.CancelChange(tx, at.org.ID, at.host.ID, num)
+				return c.queuedAnswer(tx, at, change, err)
+			})),
+		"host.changes.retry": acting(auth.Operate, noSecrets,
+			withNumber(func(c *call, tx *state.Tx, at scope, num int) (any, error) {
+				change, err := orchestrate.RetryChange(tx, at.org.ID, at.host.ID, num, c.flag("skip_interrupted", false))
+				return c.queuedAnswer(tx, at, change, err)
+			})),
 	}
 }
 
@@ -129,7 +137,8 @@ func complianceEndpoints() map[string]endpoint {
 		"host.compliance.packages.show": show("packages", "pkg"),
 		"host.compliance.show":          show("", "id"),
 		"host.compliance.delete": acting(auth.Operate, noSecrets, func(c *call, tx *state.Tx, at scope) (any, error) {
-			return nil, agents.DeleteComplianceError(tx, at.org.ID, at.host.ID, c.params["app"], c.params["type"], c.params["id"])
+			return nil, agents.DeleteComplianceError(tx, at.org.ID, at.host.ID,
+				c.params["app"], c.params["type"], c.params["id"])
 		}),
 		"host.compliance.clear": acting(auth.Operate, noSecrets, func(_ *call, tx *state.Tx, at scope) (any, error) {
 			return nil, agents.DeleteComplianceErrors(tx, at.org.ID, at.host.ID)

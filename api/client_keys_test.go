@@ -16,14 +16,17 @@ import (
 func TestClientSendsKeysOnlyWithWritesThatTakeOne(t *testing.T) {
 	t.Parallel()
 	var sent string
-	srv := httptest.NewServer(http.HandlerFunc(func(_ http.ResponseWriter, r *http.Request) { sent = r.Header.Get(spec.HeaderIdempotencyKey) }))
+	srv := httptest.NewServer(http.HandlerFunc(func(_ http.ResponseWriter, r *http.Request) {
+		sent = r.Header.Get(spec.HeaderIdempotencyKey)
+	}))
 	defer srv.Close()
 	c, err := client.New(client.Config{URL: srv.URL + "/api", RetryFor: time.Minute})
 	if err != nil {
 		t.Fatal(err)
 	}
 	for _, r := range spec.Routes() {
-		if !r.Built() || r.Method == spec.GET || r.Name == "organizations.export" || r.Name == "organizations.import" { // streams
+		// streams
+		if !r.Built() || r.Method == spec.GET || r.Name == "organizations.export" || r.Name == "organizations.import" {
 			continue
 		}
 		params := map[string]string{}

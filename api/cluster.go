@@ -10,16 +10,30 @@ import (
 
 // clusterEndpoints use this node's state, so that they also work without a leader.
 func clusterEndpoints() map[string]endpoint {
-	of := func(body bodyKind, secrets secrecy, audit auditing, f func(c *call, _ *state.View, cl Cluster) (any, error)) endpoint {
-		return endpoint{site: true, local: true, body: body, secrets: secrets, audit: audit, run: func(c *call, view *state.View, _ scope) (any, error) {
-			if c.srv.cfg.Cluster == nil {
-				return nil, notImplemented(c.route)
-			}
-			return f(c, view, c.srv.cfg.Cluster)
-		}}
+	of := func(
+		body bodyKind,
+		secrets secrecy,
+		audit auditing,
+		f func(c *call, _ *state.View, cl Cluster) (any, error),
+	) endpoint {
+		return endpoint{
+			site:    true,
+			local:   true,
+			body:    body,
+			secrets: secrets,
+			audit:   audit,
+			run: func(c *call, view *state.View, _ scope) (any, error) {
+				if c.srv.cfg.Cluster == nil {
+					return nil, notImplemented(c.route)
+				}
+				return f(c, view, c.srv.cfg.Cluster)
+			},
+		}
 	}
 	return map[string]endpoint{
-		"cluster.show":  of(noBody, noSecrets, unaudited, func(c *call, _ *state.View, cl Cluster) (any, error) { return cl.Status(c.req.Context()) }),
+		"cluster.show": of(noBody, noSecrets, unaudited, func(c *call, _ *state.View, cl Cluster) (any, error) {
+			return cl.Status(c.req.Context())
+		}),
 		"cluster.token": of(smallBody, holdsSecrets, auditedAfter, withBody(joinToken)),
 		"cluster.tokens.list": of(noBody, noSecrets, unaudited, func(c *call, _ *state.View, cl Cluster) (any, error) {
 			tokens, err := cl.Tokens(c.req.Context())
@@ -28,9 +42,10 @@ func clusterEndpoints() map[string]endpoint {
 		"cluster.tokens.delete": of(noBody, noSecrets, auditedAfter, func(c *call, _ *state.View, cl Cluster) (any, error) {
 			return done{true}, cl.RevokeToken(c.req.Context(), c.params["id"])
 		}),
-		"cluster.transfer": of(smallBody, noSecrets, auditedAfter, withBody(func(c *call, _ *state.View, cl Cluster, doc spec.LeaderRequest) (any, error) {
-			return done{true}, cl.Transfer(c.req.Context(), doc.To)
-		})),
+		"cluster.transfer": of(smallBody, noSecrets, auditedAfter,
+			withBody(func(c *call, _ *state.View, cl Cluster, doc spec.LeaderRequest) (any, error) {
+				return done{true}, cl.Transfer(c.req.Context(), doc.To)
+			})),
 		"cluster.rotate": of(noBody, noSecrets, auditedAfter, func(c *call, _ *state.View, cl Cluster) (any, error) {
 			return done{true}, cl.RotateGossipKey(c.req.Context())
 		}),

@@ -15,8 +15,11 @@ func TestStatesOfEntriesDoNotRevealFiles(t *testing.T) {
 	t.Parallel()
 	s := newSite(t, withAgents(&fakeAgents{})).seed()
 	s.user("rita", "readonly", "acme")
-	s.play([]exchange{{"GET", web1 + "/instance/status/lines/%2Fetc%2Fshadow%23root", "", 404, "no application of the host describes"}})
-	if a := s.raw("GET", web1+"/instance/status/cron/backup", "", "Authorization", basicAuth("rita", "rita-password")); a.status != 403 {
+	s.play([]exchange{{
+		"GET", web1 + "/instance/status/lines/%2Fetc%2Fshadow%23root", "", 404, "no application of the host describes",
+	}})
+	if a := s.raw("GET", web1+"/instance/status/cron/backup", "", "Authorization",
+		basicAuth("rita", "rita-password")); a.status != 403 {
 		t.Errorf("a reader got %d %s", a.status, a.body)
 	}
 }

@@ -12,7 +12,8 @@ import (
 	"github.com/muster-hq/muster/fsm/state"
 )
 
-// LiveOutput returns what the running commands of a rollout have printed after a cursor, with the ids of the hosts instead of their names.
+// LiveOutput returns what the running commands of a rollout have printed after a cursor, with the ids of the hosts
+// instead of their names.
 type LiveOutput func(ctx context.Context, orgID, rolloutID, cursor string) (model.LiveOutput, error)
 
 // commandEndpoints returns the endpoints for commands. Those for output check the right at each host.
@@ -24,8 +25,9 @@ func commandEndpoints() map[string]endpoint {
 	}
 }
 
-// mayExecute reports whether the caller may run programs on a host and see their output. Both can show every secret that the machine has,
-// also one of the organization or of another host. Of a deleted host it is no longer known which it had.
+// mayExecute reports whether the caller may run programs on a host and see their output. Both can show every secret
+// that the machine has, also one of the organization or of another host. Of a deleted host it is no longer known which
+// it had.
 func (at scope) mayExecute(r state.Reader, envID, hostID string) bool {
 	if !at.grants.role(envID, hostID).May(auth.ReadSecret) {
 		return false
@@ -43,7 +45,8 @@ func runOnHost(c *call, tx *state.Tx, at scope, cmd model.HostCommand) (any, err
 	return c.startAction(tx, at, model.ActionRequest{HostAction: action}, hosts)
 }
 
-// auditedCommand returns what the audit record of a rollout says about its command, if it has one. The secrets of the hosts are masked.
+// auditedCommand returns what the audit record of a rollout says about its command, if it has one. The secrets of the
+// hosts are masked.
 func auditedCommand(r state.Reader, ro *model.RolloutRow, hosts []*model.HostRow) string {
 	if ro.Action.Action != rollout.ActionCommand {
 		return ""

@@ -18,7 +18,12 @@ func (w *waveSite) failCommands() {
 	w.Lead()
 	for _, e := range state.List[model.ExecutionRow](w.db.Local(), model.OpenExecutions) {
 		w.Do(func(tx *state.Tx) error {
-			return agents.RecordOutcomes(tx, []agents.ExecutionOutcome{{AgentID: e.AgentID, ID: e.ID, Failure: "exit status 1", Output: "printed by " + e.AgentID}}, 1<<20)
+			return agents.RecordOutcomes(tx, []agents.ExecutionOutcome{{
+				AgentID: e.AgentID,
+				ID:      e.ID,
+				Failure: "exit status 1",
+				Output:  "printed by " + e.AgentID,
+			}}, 1<<20)
 		})
 	}
 }
@@ -42,7 +47,8 @@ func TestCommandsAndFakeLiveOutputNeedTheRightToSeeSecrets(t *testing.T) {
 	w.user("rita", model.GroupAdmin, "rival")
 	const onBoth = `{"action": "command", "q": "name:h0*", "argv": ["login", "--key", "s3cret-default"]}`
 	ro := w.write("POST", inAcme+"/rollouts/_start", onBoth)
-	if got := w.lastOf("acme").Message; !strings.Contains(got, "Run login on 2 host(s): login --key ") || strings.Contains(got, "s3cret") {
+	if got := w.lastOf("acme").Message; !strings.Contains(got, "Run login on 2 host(s): login --key ") ||
+		strings.Contains(got, "s3cret") {
 		t.Errorf("the audit record is %q", got)
 	}
 	w.failCommands()
@@ -64,21 +70,26 @@ func TestCommandsAndFakeLiveOutputNeedTheRightToSeeSecrets(t *testing.T) {
 		{"audra", "POST", inAcme + "/rollouts/_start", onBoth, 403, "running commands", "printed"},
 		{"audra", "PUT", waveEnv + "/hosts/h00/_run", `{"argv": ["id"]}`, 403, "", "printed"},
 		{"audra", "PUT", ro + "/_retry", "", 403, "", "printed"},
-		{"audra", "POST", inAcme + "/jobs/", `{"name": "j", "action": "command", "q": "name:h0*", "arguments": {"argv": ["id"]}}`, 403, "running commands", "printed"},
+		{"audra", "POST", inAcme + "/jobs/",
+			`{"name": "j", "action": "command", "q": "name:h0*", "arguments": {"argv": ["id"]}}`,
+			403, "running commands", "printed"},
 		{"rita", "GET", ro + "/output", "", 404, "", "printed"},
 		{"rita", "GET", ro + "/live", "", 404, "", "printed"},
 		{"rita", "GET", strings.Replace(ro, "acme", "rival", 1) + "/output", "", 404, "", "printed"},
 		{"rita", "GET", strings.Replace(ro, "acme", "rival", 1) + "/live", "", 404, "", "printed"},
-		{"uma", "POST", inAcme + "/jobs/", `{"name": "j", "action": "command", "q": "name:h0*", "arguments": {"argv": ["id"]}}`, 201, "argv", "printed"},
+		{"uma", "POST", inAcme + "/jobs/",
+			`{"name": "j", "action": "command", "q": "name:h0*", "arguments": {"argv": ["id"]}}`, 201, "argv", "printed"},
 		{"audra", "PUT", inAcme + "/jobs/j/_run", "", 403, "", "printed"},
 		{"uma", "PUT", inAcme + "/jobs/j/_run", "", 200, "", "printed"},
 		{"uma", "PUT", ro + "/_retry", "", 200, "running", "printed"},
 	} {
-		if a := w.act(c.who, c.method, c.path, c.body); a.status != c.status || !strings.Contains(a.body, c.want) || (c.not != "-" && strings.Contains(a.body, c.not)) {
+		if a := w.act(c.who, c.method, c.path, c.body); a.status != c.status || !strings.Contains(a.body, c.want) ||
+			(c.not != "-" && strings.Contains(a.body, c.not)) {
 			t.Errorf("%s %s as %s: %d %s", c.method, c.path, c.who, a.status, a.body)
 		}
 	}
-	if log := string(model.ToJSON(w.logOf("acme"))); !strings.Contains(log, "rollouts.output.show") || !strings.Contains(log, "rollouts.live.show") {
+	if log := string(model.ToJSON(w.logOf("acme"))); !strings.Contains(log, "rollouts.output.show") ||
+		!strings.Contains(log, "rollouts.live.show") {
 		t.Error("the audit log lacks that others have read the output")
 	}
 
@@ -102,7 +113,8 @@ func TestCommandBeginsOnlyWhileItsAuthorHasTheRight(t *testing.T) {
 		_, err := rollout.Runner{Store: w.db, World: rollout.World{May: api.ActorMay}}.Step(t.Context(), state.NewWatchSet())
 		w.Must(err)
 	}
-	if open := state.List[model.ExecutionRow](w.db.Local(), model.OpenExecutions); len(open) != 1 || open[0].Rollout != model.RolloutKey(w.Org, kept) {
+	if open := state.List[model.ExecutionRow](w.db.Local(), model.OpenExecutions); len(open) != 1 ||
+		open[0].Rollout != model.RolloutKey(w.Org, kept) {
 		t.Errorf("agents are offered %s", model.ToJSON(open))
 	}
 	w.play([]exchange{{"GET", inAcme + "/rollouts/" + lost, "", 200, "not run: tom may no longer run commands"}})
@@ -153,7 +165,8 @@ func TestSecretsOfAHostWithoutApplicationsAreMasked(t *testing.T) {
 	w.write("DELETE", waveEnv+"/hosts/h00/applications/web", "")
 	w.write("POST", waveEnv+"/hosts/h00/settings/", `{"key": "pw", "value": "open-sesame", "schema": {"secret": true}}`)
 	w.write("PUT", waveEnv+"/hosts/h00/_run", `{"argv": ["login", "open-sesame"]}`)
-	if got := w.lastOf("acme").Message + agents.CleanOutput(w.db.Local(), w.IDs["h00"], " open-sesame"); strings.Contains(got, "sesame") {
+	if got := w.lastOf("acme").Message +
+		agents.CleanOutput(w.db.Local(), w.IDs["h00"], " open-sesame"); strings.Contains(got, "sesame") {
 		t.Errorf("the audit record and the output are %q", got)
 	}
 }

@@ -12,8 +12,12 @@ const minCompressed = 1400
 
 // compressHandler compresses the responses of h and decompresses request bodies, with gzip or zstd.
 func compressHandler(h http.Handler) (http.Handler, error) {
-	wrap, err := gzhttp.NewWrapper(gzhttp.MinSize(minCompressed), gzhttp.SuffixETag("-gzip"), gzhttp.AllowCompressedRequests(true),
-		gzhttp.AcceptRequestEncodings(gzhttp.EncodingGzip|gzhttp.EncodingZstd), gzhttp.ContentTypeFilter(func(kind string) bool { return kind == kindJSON }))
+	wrap, err := gzhttp.NewWrapper(gzhttp.MinSize(minCompressed),
+		gzhttp.SuffixETag("-gzip"), gzhttp.AllowCompressedRequests(true),
+		gzhttp.AcceptRequestEncodings(gzhttp.EncodingGzip|gzhttp.EncodingZstd),
+		gzhttp.ContentTypeFilter(func(kind string) bool {
+			return kind == kindJSON
+		}))
 	if err != nil {
 		return nil, fmt.Errorf("compress responses: %w", err)
 	}
@@ -27,8 +31,9 @@ func compressHandler(h http.Handler) (http.Handler, error) {
 	}), nil
 }
 
-// compressible reports whether a response may be compressed. If a response held a secret and text that an attacker chose, its compressed
-// size would reveal the secret (the attack BREACH). So only reads without secrets are compressed.
+// compressible reports whether a response may be compressed. If a response held a secret and text that an attacker
+// chose, its compressed size would reveal the secret (the attack BREACH). So only reads without secrets are compressed.
 func (c *call) compressible(r reply) bool {
-	return c.isRead() && r.status == http.StatusOK && !c.showsSecret && (c.endpoint.secrets == noSecrets || c.endpoint.secrets == marksSecrets)
+	return c.isRead() && r.status == http.StatusOK && !c.showsSecret &&
+		(c.endpoint.secrets == noSecrets || c.endpoint.secrets == marksSecrets)
 }

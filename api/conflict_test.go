@@ -9,32 +9,44 @@ import (
 	"time"
 )
 
-// TestLinkCycle links settings of every level to one another. The write that would close the cycle is refused, alone and in bulk.
+// TestLinkCycle links settings of every level to one another. The write that would close the cycle is refused, alone
+// and in bulk.
 func TestLinkCycle(t *testing.T) {
 	t.Parallel()
 	s := newSite(t).seed().seedTypes()
 	s.play([]exchange{{"POST", web1 + "/applications/", `{"application": "web"}`, 201, ""}})
-	levels := []string{inAcme, inAcme + "/environments/Dev", web1, web1 + "/applications/web", web1 + "/platform", web1 + "/distribution", inAcme + "/platforms/cloud", inAcme + "/distributions/os"}
+	levels := []string{
+		inAcme, inAcme + "/environments/Dev", web1, web1 + "/applications/web", web1 + "/platform", web1 + "/distribution",
+		inAcme + "/platforms/cloud", inAcme + "/distributions/os",
+	}
 	n := len(levels)
-	key := func(k, i int) string { return fmt.Sprintf("ring%dlevel%d", k, i%n) } // a different key at each level, since settings are inherited
+	// A different key at each level, since settings are inherited.
+	key := func(k, i int) string { return fmt.Sprintf("ring%dlevel%d", k, i%n) }
 	setting := func(k, i, to int) string {
-		return fmt.Sprintf(`{"key": %q, "link": %q}`, key(k, i), strings.TrimPrefix(levels[to%n], "/")+"/settings/"+key(k, to))
+		return fmt.Sprintf(`{"key": %q, "link": %q}`,
+			key(k, i), strings.TrimPrefix(levels[to%n], "/")+"/settings/"+key(k, to))
 	}
 	for k := range levels { // a cycle through all levels, starting at each of them
 		for i := range n - 1 {
-			s.play([]exchange{{"POST", levels[(k+i)%n] + "/settings/?trigger_application_handler=false", setting(k, k+i, k+i+1), 201, ""}})
+			s.play([]exchange{{
+				"POST", levels[(k+i)%n] + "/settings/?trigger_application_handler=false", setting(k, k+i, k+i+1), 201, "",
+			}})
 		}
 		before := s.db.Local().Index()
 		at := levels[(k+n-1)%n] + "/settings/"
 		closing := setting(k, k+n-1, k)
 		self := setting(k, k+n-1, k+n-1)
 		for name, e := range map[string]exchange{
-			"alone":     {"POST", at, closing, 400, "leads to itself"},
-			"dry run":   {"POST", at + "?dry_run=true", closing, 400, "leads to itself"},
-			"in bulk":   {"PUT", at + "?no_delete=true", `{"newOrUpdatedSettings": [{"key": "other", "value": 1}, ` + closing + `]}`, 400, "leads to itself"},
+			"alone":   {"POST", at, closing, 400, "leads to itself"},
+			"dry run": {"POST", at + "?dry_run=true", closing, 400, "leads to itself"},
+			"in bulk": {
+				"PUT", at + "?no_delete=true", `{"newOrUpdatedSettings": [{"key": "other", "value": 1}, ` + closing + `]}`,
+				400, "leads to itself",
+			},
 			"to itself": {"POST", at, self, 400, "leads to itself"},
 		} {
-			if a := s.raw(e.method, e.path, e.body); a.status != e.status || !strings.Contains(a.errors(t), e.want) || !strings.Contains(a.errors(t), fmt.Sprintf("settings/ring%dlevel", k)) {
+			if a := s.raw(e.method, e.path, e.body); a.status != e.status || !strings.Contains(a.errors(t), e.want) ||
+				!strings.Contains(a.errors(t), fmt.Sprintf("settings/ring%dlevel", k)) {
 				t.Errorf("%s at %s: %d %s", name, at, a.status, a.body)
 			}
 		}
@@ -53,7 +65,8 @@ func TestLongLinkChains(t *testing.T) {
 	for from := 0; from < n; from += 25 { // no chain is too long yet
 		var list []string
 		for i := range 25 {
-			list = append(list, fmt.Sprintf(`{"key": "d%d", "value": "own %d", "link": "organizations/acme/settings/d%d"}`, from+i, from+i, from+i+1))
+			list = append(list, fmt.Sprintf(`{"key": "d%d", "value": "own %d", "link": "organizations/acme/settings/d%d"}`,
+				from+i, from+i, from+i+1))
 		}
 		s.do("PUT", inAcme+"/settings/?no_delete=true", `{"newOrUpdatedSettings": [`+strings.Join(list, ",")+`]}`)
 	}
@@ -67,15 +80,17 @@ func TestLongLinkChains(t *testing.T) {
 		{"GET", inAcme + "/settings/d0/explain", "", 200, "no more than 32 links are followed"},
 		{"GET", inAcme + "/settings/d1000/impact", "", 200, `["organizations/acme/settings/d999",`},
 		{"PUT", inAcme + "/settings/d968", `{"value": "changed"}`, 200, ""},
-		{"PUT", inAcme + "/settings/d967", `{"value": "changed"}`, 400, `setting \"d967\": its link passes through more than 32 links`},
-		{"PUT", inAcme + "/settings/d1000", `{"value": "end", "link": "organizations/acme/settings/d0"}`, 400, "passes through more than 32 links"},
+		{"PUT", inAcme + "/settings/d967", `{"value": "changed"}`, 400,
+			`setting \"d967\": its link passes through more than 32 links`},
+		{"PUT", inAcme + "/settings/d1000", `{"value": "end", "link": "organizations/acme/settings/d0"}`,
+			400, "passes through more than 32 links"},
 		{"PUT", inAcme + "/settings/d967", `{"value": "own", "link": "organizations/acme/settings/d1000"}`, 200, ""},
 		{"GET", origin + "d967", "", 200, `"value":"end"`},
 	})
 }
 
-// TestConcurrentRenames has two clients give the same object two names at once, then two objects the same name. One of them
-// succeeds, and references use the object's final name.
+// TestConcurrentRenames has two clients give the same object two names at once, then two objects the same name. One of
+// them succeeds, and references use the object's final name.
 func TestConcurrentRenames(t *testing.T) {
 	t.Parallel()
 	s := newSite(t).seed().seedTypes()
@@ -119,7 +134,8 @@ func (s *site) renames(both func(a, b exchange) (int, int), noun, list, name, re
 	for i := range 5 {
 		a := fmt.Sprintf("%s-a%d", noun[:2], i)
 		b := fmt.Sprintf("%s-b%d", noun[:2], i)
-		one, two := both(exchange{"PUT", list + name, `{"name": "` + a + `"}`, 0, ""}, exchange{"PUT", list + name, `{"name": "` + b + `"}`, 0, ""})
+		one, two := both(exchange{"PUT", list + name, `{"name": "` + a + `"}`, 0, ""},
+			exchange{"PUT", list + name, `{"name": "` + b + `"}`, 0, ""})
 		there := func(n string) bool { return s.raw("GET", list+n, "").status == 200 }
 		switch {
 		case one == 200 && two == 404 && there(a) && !there(b) && !there(name):
@@ -138,16 +154,27 @@ func (s *site) renames(both func(a, b exchange) (int, int), noun, list, name, re
 	return name
 }
 
-// TestConcurrentCreates has two clients create objects with the same name, or rename them to it. One succeeds, the other gets a 409.
+// TestConcurrentCreates has two clients create objects with the same name, or rename them to it. One succeeds, the
+// other gets a 409.
 func TestConcurrentCreates(t *testing.T) {
 	t.Parallel()
 	s := newSite(t).seed().seedTypes()
-	for noun, list := range map[string]string{"environment": inAcme + "/environments/", "application": inAcme + "/applications/", "platform": inAcme + "/platforms/",
-		"distribution": inAcme + "/distributions/", "host": inAcme + "/environments/Dev/hosts/", "organization": "/organizations/", "host group": inAcme + "/hostgroups/"} {
+	for noun, list := range map[string]string{
+		"environment":  inAcme + "/environments/",
+		"application":  inAcme + "/applications/",
+		"platform":     inAcme + "/platforms/",
+		"distribution": inAcme + "/distributions/",
+		"host":         inAcme + "/environments/Dev/hosts/",
+		"organization": "/organizations/",
+		"host group":   inAcme + "/hostgroups/",
+	} {
 		s.raw("POST", list, `{"name": "left", "driver": {"className": "x"}}`)
 		s.raw("POST", list, `{"name": "right", "driver": {"className": "x"}}`)
 		for what, ask := range map[string][2]exchange{
-			"created": {{"POST", list, `{"name": "same", "driver": {"className": "x"}}`, 0, ""}, {"POST", list, `{"name": "same", "driver": {"className": "x"}}`, 0, ""}},
+			"created": {
+				{"POST", list, `{"name": "same", "driver": {"className": "x"}}`, 0, ""},
+				{"POST", list, `{"name": "same", "driver": {"className": "x"}}`, 0, ""},
+			},
 			"renamed": {{"PUT", list + "left", `{"name": "one"}`, 0, ""}, {"PUT", list + "right", `{"name": "one"}`, 0, ""}},
 		} {
 			var wg sync.WaitGroup
@@ -201,8 +228,8 @@ func TestDeleteInUse(t *testing.T) {
 	}
 }
 
-// TestClockJumps moves the leader's clock forward, back, and forward again. The state's time never goes back, expired objects
-// remain expired, and writes succeed.
+// TestClockJumps moves the leader's clock forward, back, and forward again. The state's time never goes back, expired
+// objects remain expired, and writes succeed.
 func TestClockJumps(t *testing.T) {
 	t.Parallel()
 	s := newSite(t).seed()

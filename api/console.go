@@ -56,10 +56,12 @@ func (c *call) machineWithConsole(r state.Reader, at scope) (*model.InstanceRow,
 	return i, nil
 }
 
-// machineWithScreen is machineWithConsole for pictures. They cannot be masked, so the caller must be allowed to see the machine's secrets.
+// machineWithScreen is machineWithConsole for pictures. They cannot be masked, so the caller must be allowed to see the
+// machine's secrets.
 func (c *call) machineWithScreen(r state.Reader, at scope) (*model.InstanceRow, error) {
 	if !at.role.May(auth.ReadSecret) {
-		return nil, model.Errorf(model.Forbidden, "the screen may show secrets, which you may not see: use muster machine console, which masks them")
+		return nil, model.Errorf(model.Forbidden,
+			"the screen may show secrets, which you may not see: use muster machine console, which masks them")
 	}
 	if err := c.checkSeesMachine(r, at); err != nil {
 		return nil, err
@@ -118,7 +120,10 @@ func wantsWebSocket(r *http.Request) bool {
 // upgradeRequired refuses a request that is no WebSocket, and names a client for it.
 func (c *call) upgradeRequired(client string) error {
 	c.header.Set("Upgrade", "websocket")
-	return &statusError{http.StatusUpgradeRequired, model.Errorf(model.Invalid, "this address takes a WebSocket, such as that of %s", client)}
+	return &statusError{
+		http.StatusUpgradeRequired,
+		model.Errorf(model.Invalid, "this address takes a WebSocket, such as that of %s", client),
+	}
 }
 
 // checkOrigin refuses pages of other sites: browsers let every page open a WebSocket, and send cookies with it.
@@ -128,13 +133,15 @@ func (c *call) checkOrigin() error {
 		return nil
 	}
 	// Anyone who controls the network can forge a page of this host without TLS.
-	if u, err := url.Parse(origin); err == nil && strings.EqualFold(u.Host, c.req.Host) && (u.Scheme == "https" || !c.srv.secure()) {
+	if u, err := url.Parse(origin); err == nil && strings.EqualFold(u.Host, c.req.Host) &&
+		(u.Scheme == "https" || !c.srv.secure()) {
 		return nil
 	}
 	return model.Errorf(model.Forbidden, "requests from pages of other sites are refused")
 }
 
-// relayVNC copies between a WebSocket and the machine's VNC server, until one of them ends or the caller loses the right.
+// relayVNC copies between a WebSocket and the machine's VNC server, until one of them ends or the caller loses the
+// right.
 func relayVNC(c *call, view *state.View, at scope) (any, error) {
 	if err := c.checkOrigin(); err != nil {
 		return nil, err
@@ -194,7 +201,10 @@ func (c *call) acceptWebSocket() (*websocket.Conn, error) {
 	if wrapper, ok := w.(interface{ Unwrap() http.ResponseWriter }); ok {
 		w = wrapper.Unwrap() // gin refuses to hand over a connection after the status was written
 	}
-	socket, err := websocket.Accept(w, c.req, &websocket.AcceptOptions{Subprotocols: []string{"binary"}, InsecureSkipVerify: true})
+	socket, err := websocket.Accept(w, c.req, &websocket.AcceptOptions{
+		Subprotocols:       []string{"binary"},
+		InsecureSkipVerify: true,
+	})
 	logged := http.StatusSwitchingProtocols
 	if err != nil {
 		logged = http.StatusBadRequest
@@ -221,7 +231,8 @@ func (c *call) waitForRevocation(ctx context.Context, first *state.View, instanc
 		ws := state.NewWatchSet()
 		view := c.srv.cfg.Store.Local().WithTime(first.Now().Add(time.Since(start))).Watched(ws)
 		at, err := c.scope(view)
-		if err != nil || c.caller.checkStillValid(view) != nil || gate.CheckSession(view, at.host, c.caller.jobActor()) != nil {
+		if err != nil || c.caller.checkStillValid(view) != nil ||
+			gate.CheckSession(view, at.host, c.caller.jobActor()) != nil {
 			return true
 		}
 		if i, err := c.machineWithScreen(view, at); err != nil || i.ID != instanceID {

@@ -64,7 +64,10 @@ func TestConsoleNeedsTheRightToOperateAndScreenAlsoTheSecrets(t *testing.T) {
 	} {
 		user := s.user(c.name, c.group, c.where)
 		for route, want := range map[string]model.Code{"console": c.console, "screen": c.screen, "vnc.ws": c.vnc} {
-			op := client.Op{Name: "host.machine." + route + ".show", Params: map[string]string{"org": "acme", "env": "Dev", "host": "vm"}}
+			op := client.Op{
+				Name:   "host.machine." + route + ".show",
+				Params: map[string]string{"org": "acme", "env": "Dev", "host": "vm"},
+			}
 			if err := user.Call(t.Context(), op, nil); model.CodeOf(err) != want {
 				t.Errorf("%s as %s of %s: %v, expected %q", route, c.group, c.where, err, want)
 			}
@@ -81,7 +84,11 @@ func TestVNCRefusesOtherSitesAndEndsWithTheRight(t *testing.T) {
 	ctx, cancel := context.WithTimeout(t.Context(), 2*time.Minute)
 	defer cancel()
 	dial := func(origin string) (*websocket.Conn, *http.Response, error) {
-		header := http.Header{"Origin": {origin}, "Authorization": {basicAuth("uwe", "a long password")}, "Accept-Encoding": {"gzip"}}
+		header := http.Header{
+			"Origin":          {origin},
+			"Authorization":   {basicAuth("uwe", "a long password")},
+			"Accept-Encoding": {"gzip"},
+		}
 		return websocket.Dial(ctx, s.url+installed+"/machine/vnc/ws", &websocket.DialOptions{HTTPHeader: header})
 	}
 	for _, origin := range []string{"https://evil.example", "null", "http://127.0.0.1:1"} {

@@ -42,24 +42,33 @@ func TestNoCORSByDefault(t *testing.T) {
 func TestCORS(t *testing.T) {
 	t.Parallel()
 	s := newSite(t, func(c *api.Config) { c.Origins = []string{console} })
-	ask := s.raw("OPTIONS", "/organizations/", "", "Authorization", "", "Origin", console, "Access-Control-Request-Method", "POST", "Access-Control-Request-Headers", "authorization")
-	if ask.status != 204 || ask.header.Get("Access-Control-Allow-Origin") != console || !strings.Contains(ask.header.Get("Access-Control-Allow-Headers"), "Authorization") ||
-		!strings.Contains(ask.header.Get("Access-Control-Allow-Methods"), "POST") || ask.header.Get("Access-Control-Allow-Credentials") != "" {
+	ask := s.raw("OPTIONS", "/organizations/", "", "Authorization", "", "Origin", console, "Access-Control-Request-Method",
+		"POST", "Access-Control-Request-Headers", "authorization")
+	if ask.status != 204 || ask.header.Get("Access-Control-Allow-Origin") != console ||
+		!strings.Contains(ask.header.Get("Access-Control-Allow-Headers"), "Authorization") ||
+		!strings.Contains(ask.header.Get("Access-Control-Allow-Methods"), "POST") ||
+		ask.header.Get("Access-Control-Allow-Credentials") != "" {
 		t.Errorf("the browser's question: %d %v", ask.status, ask.header)
 	}
-	if a := s.raw("POST", "/organizations/", `{"name": "x"}`, "Origin", console, "Sec-Fetch-Site", "cross-site"); a.status != 201 || a.header.Get("Access-Control-Allow-Origin") != console ||
+	if a := s.raw("POST", "/organizations/", `{"name": "x"}`, "Origin", console, "Sec-Fetch-Site",
+		"cross-site"); a.status != 201 || a.header.Get("Access-Control-Allow-Origin") != console ||
 		!strings.Contains(a.header.Get("Access-Control-Expose-Headers"), "X-Muster-Index") {
 		t.Errorf("a write: %d %v", a.status, a.header)
 	}
-	if a := s.raw("GET", "/organizations/nope", "", "Origin", console); a.status != 404 || a.header.Get("Access-Control-Allow-Origin") != console {
+	if a := s.raw("GET", "/organizations/nope", "", "Origin", console); a.status != 404 ||
+		a.header.Get("Access-Control-Allow-Origin") != console {
 		t.Errorf("an error, which the page must see, too: %d %v", a.status, a.header)
 	}
-	for _, other := range []string{"https://evil.example.org", "http://console.example.org", console + ".evil.org", "null"} {
+	for _, other := range []string{
+		"https://evil.example.org", "http://console.example.org", console + ".evil.org", "null",
+	} {
 		a := s.raw("POST", "/organizations/", `{"name": "y"}`, "Origin", other, "Sec-Fetch-Site", "cross-site")
-		if found := corsHeaders(a); a.status != 403 || len(found) > 0 || !strings.Contains(strings.Join(a.header.Values("Vary"), ","), "Origin") {
+		if found := corsHeaders(a); a.status != 403 || len(found) > 0 ||
+			!strings.Contains(strings.Join(a.header.Values("Vary"), ","), "Origin") {
 			t.Errorf("%s: %d %v", other, a.status, a.header)
 		}
-		if a := s.raw("OPTIONS", "/organizations/", "", "Origin", other, "Access-Control-Request-Method", "POST"); a.status == 204 {
+		if a := s.raw("OPTIONS", "/organizations/", "", "Origin", other,
+			"Access-Control-Request-Method", "POST"); a.status == 204 {
 			t.Errorf("%s may ask", other)
 		}
 	}
@@ -67,8 +76,15 @@ func TestCORS(t *testing.T) {
 
 func TestInvalidOrigins(t *testing.T) {
 	t.Parallel()
-	for _, o := range []string{"*", "null", "console.example.org", "https://console.example.org/path", "https://a.org, https://b.org", "https://*.example.org", ""} {
-		_, err := api.New(api.Config{Store: statetest.New(t, orchestrate.Tables()...), Log: slog.New(slog.DiscardHandler), Origins: []string{o}})
+	for _, o := range []string{
+		"*", "null", "console.example.org", "https://console.example.org/path",
+		"https://a.org, https://b.org", "https://*.example.org", "",
+	} {
+		_, err := api.New(api.Config{
+			Store:   statetest.New(t, orchestrate.Tables()...),
+			Log:     slog.New(slog.DiscardHandler),
+			Origins: []string{o},
+		})
 		if err == nil || !strings.Contains(err.Error(), "origin") {
 			t.Errorf("%q: %v", o, err)
 		}

@@ -12,7 +12,8 @@ import (
 	"github.com/muster-hq/muster/fsm/state"
 )
 
-// createPlatform creates a platform. With default=true it adds the settings, parameters and files of the driver that the document lacks.
+// createPlatform creates a platform. With default=true it adds the settings, parameters and files of the driver that
+// the document lacks.
 func createPlatform(c *call, tx *state.Tx, at scope, doc model.Platform) (*model.PlatformRow, error) {
 	if !c.flag("default", false) {
 		return orchestrate.CreatePlatform(tx, at.org.ID, doc)
@@ -35,7 +36,8 @@ func createPlatform(c *call, tx *state.Tx, at scope, doc model.Platform) (*model
 	return lookup.ByID[model.PlatformRow](tx, at.org.ID, row.ID)
 }
 
-// createDistribution creates a distribution. A flavor adds its answer file and that file's parameters, unless default is false.
+// createDistribution creates a distribution. A flavor adds its answer file and that file's parameters, unless default
+// is false.
 func createDistribution(c *call, tx *state.Tx, at scope, doc model.Distribution) (*model.DistributionRow, error) {
 	flavor, known := model.FlavorNamed(c.query.Get("flavor"))
 	if !known || !c.flag("default", true) {

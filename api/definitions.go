@@ -18,7 +18,9 @@ func (at scope) mayRead(h *model.HostRow) bool { return at.grants.role(h.EnvID()
 
 func hostgroupEndpoints() map[string]endpoint {
 	all := objects[model.HostgroupRow, model.Hostgroup, *model.HostgroupRow]{
-		read: auth.Read, change: auth.Operate, secrets: marksSecrets,
+		read:    auth.Read,
+		change:  auth.Operate,
+		secrets: marksSecrets,
 		doc: func(c *call, r state.Reader, at scope, row *model.HostgroupRow) model.Hostgroup {
 			return document.Hostgroup(r, row, c.show(at.role), at.mayRead)
 		},
@@ -41,51 +43,67 @@ func orchestrationEndpoints() map[string]endpoint {
 		return document.Orchestration(r, row, c.show(at.grants.role("", "")), at.mayRead)
 	}
 	all := objects[model.OrchestrationRow, model.Orchestration, *model.OrchestrationRow]{
-		read: auth.Read, change: auth.Operate, secrets: marksSecrets, doc: doc,
-		create: created(orchestrate.CreateOrchestration), update: updated(orchestrate.UpdateOrchestration),
-		remove: orchestrate.DeleteOrchestration, copying: auth.Operate, clone: orchestrate.CloneOrchestration,
+		read:    auth.Read,
+		change:  auth.Operate,
+		secrets: marksSecrets,
+		doc:     doc,
+		create:  created(orchestrate.CreateOrchestration),
+		update:  updated(orchestrate.UpdateOrchestration),
+		remove:  orchestrate.DeleteOrchestration,
+		copying: auth.Operate,
+		clone:   orchestrate.CloneOrchestration,
 	}.endpoints()
-	all["host.orchestrations.list"] = reading(auth.Read, marksSecrets, func(c *call, r state.Reader, at scope) (any, error) {
-		docs := []model.Orchestration{}
-		grouped := document.OrchestrationsOfHost(r, at.org.ID, at.host.ID)
-		for _, row := range lookup.All[model.OrchestrationRow](r, at.org.ID) {
-			concerns := slices.ContainsFunc(grouped, func(o *model.OrchestrationRow) bool { return o.ID == row.ID })
-			if row.Query != "" {
-				selected, err := c.selectHosts(r, at, row.Query) // a query that has become invalid has no hosts
-				concerns = err == nil && slices.ContainsFunc(selected.Hosts, func(h *fleet.Host) bool { return h.Row.ID == at.host.ID })
+	all["host.orchestrations.list"] = reading(auth.Read, marksSecrets,
+		func(c *call, r state.Reader, at scope) (any, error) {
+			docs := []model.Orchestration{}
+			grouped := document.OrchestrationsOfHost(r, at.org.ID, at.host.ID)
+			for _, row := range lookup.All[model.OrchestrationRow](r, at.org.ID) {
+				concerns := slices.ContainsFunc(grouped, func(o *model.OrchestrationRow) bool { return o.ID == row.ID })
+				if row.Query != "" {
+					selected, err := c.selectHosts(r, at, row.Query) // a query that has become invalid has no hosts
+					concerns = err == nil && slices.ContainsFunc(selected.Hosts, func(h *fleet.Host) bool {
+						return h.Row.ID == at.host.ID
+					})
+				}
+				if concerns {
+					docs = append(docs, doc(c, r, at, row))
+				}
 			}
-			if concerns {
-				docs = append(docs, doc(c, r, at, row))
-			}
-		}
-		return list(docs), nil
-	})
+			return list(docs), nil
+		})
 	return all
 }
 
 // orchestrationHandlerEndpoints returns the endpoints of an orchestration's handlers.
 func orchestrationHandlerEndpoints() map[string]endpoint {
 	return map[string]endpoint{
-		"orchestrations.handlers.list": reading(auth.Read, noSecrets, withOrchestration(func(_ *call, _ state.Reader, row *model.OrchestrationRow) (any, error) {
-			return list(row.Handlers), nil
-		})),
-		"orchestrations.handlers.show": reading(auth.Read, noSecrets, withOrchestration(func(c *call, _ state.Reader, row *model.OrchestrationRow) (any, error) {
-			return document.OrchestrationHandler(row, c.params["handler"])
-		})),
-		"orchestrations.handlers.create": creating(auth.Operate, noSecrets, withOrchestration(func(c *call, tx *state.Tx, row *model.OrchestrationRow) (any, error) {
-			return orchestrate.PutOrchestrationHandler(tx, row.OrgID, row.ID, "", c.body)
-		})),
-		"orchestrations.handlers.update": changing(auth.Operate, noSecrets, withOrchestration(func(c *call, tx *state.Tx, row *model.OrchestrationRow) (any, error) {
-			return orchestrate.PutOrchestrationHandler(tx, row.OrgID, row.ID, c.params["handler"], c.body)
-		})),
-		"orchestrations.handlers.delete": acting(auth.Operate, noSecrets, withOrchestration(func(c *call, tx *state.Tx, row *model.OrchestrationRow) (any, error) {
-			return nil, orchestrate.DeleteOrchestrationHandler(tx, row.OrgID, row.ID, c.params["handler"])
-		})),
+		"orchestrations.handlers.list": reading(auth.Read, noSecrets,
+			withOrchestration(func(_ *call, _ state.Reader, row *model.OrchestrationRow) (any, error) {
+				return list(row.Handlers), nil
+			})),
+		"orchestrations.handlers.show": reading(auth.Read, noSecrets,
+			withOrchestration(func(c *call, _ state.Reader, row *model.OrchestrationRow) (any, error) {
+				return document.OrchestrationHandler(row, c.params["handler"])
+			})),
+		"orchestrations.handlers.create": creating(auth.Operate, noSecrets,
+			withOrchestration(func(c *call, tx *state.Tx, row *model.OrchestrationRow) (any, error) {
+				return orchestrate.PutOrchestrationHandler(tx, row.OrgID, row.ID, "", c.body)
+			})),
+		"orchestrations.handlers.update": changing(auth.Operate, noSecrets,
+			withOrchestration(func(c *call, tx *state.Tx, row *model.OrchestrationRow) (any, error) {
+				return orchestrate.PutOrchestrationHandler(tx, row.OrgID, row.ID, c.params["handler"], c.body)
+			})),
+		"orchestrations.handlers.delete": acting(auth.Operate, noSecrets,
+			withOrchestration(func(c *call, tx *state.Tx, row *model.OrchestrationRow) (any, error) {
+				return nil, orchestrate.DeleteOrchestrationHandler(tx, row.OrgID, row.ID, c.params["handler"])
+			})),
 	}
 }
 
 // withOrchestration calls f with the orchestration that the path names.
-func withOrchestration[R state.Reader](f func(c *call, r R, row *model.OrchestrationRow) (any, error)) func(c *call, r R, at scope) (any, error) {
+func withOrchestration[R state.Reader](
+	f func(c *call, r R, row *model.OrchestrationRow) (any, error),
+) func(c *call, r R, at scope) (any, error) {
 	return func(c *call, r R, at scope) (any, error) {
 		row, err := lookup.ByName[model.OrchestrationRow](r, at.org.ID, c.params["orch"])
 		if err != nil {
@@ -95,7 +113,8 @@ func withOrchestration[R state.Reader](f func(c *call, r R, row *model.Orchestra
 	}
 }
 
-// storedOwner is the owner of stored objects, whose documents are kept as they were sent: an organization or an application.
+// storedOwner is the owner of stored objects, whose documents are kept as they were sent: an organization or an
+// application.
 type storedOwner struct {
 	scope
 	ownerID string
@@ -103,7 +122,9 @@ type storedOwner struct {
 }
 
 // withOwner calls f with the owner that the path names.
-func withOwner[R state.Reader](t model.Type, f func(c *call, r R, at storedOwner) (any, error)) func(c *call, r R, at scope) (any, error) {
+func withOwner[R state.Reader](
+	t model.Type, f func(c *call, r R, at storedOwner) (any, error),
+) func(c *call, r R, at scope) (any, error) {
 	return func(c *call, r R, at scope) (any, error) {
 		of := storedOwner{at, at.org.ID, at.role.May(auth.ReadSecret) && !c.maskSecrets && !c.flag("obfuscate", false)}
 		if t.Owner != string(model.LevelOrganization) {
@@ -117,8 +138,8 @@ func withOwner[R state.Reader](t model.Type, f func(c *call, r R, at storedOwner
 	}
 }
 
-// storedEndpoints returns the endpoints of a stored type. Changing an application's objects needs the same right as changing the
-// application.
+// storedEndpoints returns the endpoints of a stored type. Changing an application's objects needs the same right as
+// changing the application.
 func storedEndpoints(t model.Type, of orchestrate.AnyStoredType) map[string]endpoint {
 	need := auth.Operate
 	if t.Owner != string(model.LevelOrganization) {
@@ -128,7 +149,8 @@ func storedEndpoints(t model.Type, of orchestrate.AnyStoredType) map[string]endp
 		c.showsSecret = c.showsSecret || (err == nil && of.ShowsSecret(doc))
 		return doc, err
 	}
-	// Some objects receive events, which report on the whole organization: callers who may not see all of it may not create them.
+	// Some objects receive events, which report on the whole organization: callers who may not see all of it may not
+	// create them.
 	written := func(c *call, at storedOwner, doc any, err error) (any, error) {
 		if to, ok := doc.(interface{ GetsEvents() bool }); ok && err == nil && to.GetsEvents() {
 			err = at.checkMayReadEvents()
@@ -136,26 +158,31 @@ func storedEndpoints(t model.Type, of orchestrate.AnyStoredType) map[string]endp
 		return respond(c, doc, err)
 	}
 	return map[string]endpoint{
-		t.Route + ".list": reading(auth.Read, marksSecrets, withOwner(t, func(c *call, r state.Reader, at storedOwner) (any, error) {
-			docs, err := of.List(r, at.org.ID, at.ownerID, at.secret)
-			c.showsSecret = c.showsSecret || slices.ContainsFunc(docs, of.ShowsSecret)
-			return list(docs), err
-		})),
-		t.Route + ".show": reading(auth.Read, marksSecrets, withOwner(t, func(c *call, r state.Reader, at storedOwner) (any, error) {
-			doc, err := of.Get(r, at.org.ID, at.ownerID, c.params[t.Param], at.secret)
-			return respond(c, doc, err)
-		})),
-		t.Route + ".create": creating(need, marksSecrets, withOwner(t, func(c *call, tx *state.Tx, at storedOwner) (any, error) {
-			doc, err := of.CreateJSON(tx, at.org.ID, at.ownerID, c.body, at.secret)
-			return written(c, at, doc, err)
-		})),
-		t.Route + ".update": changing(need, marksSecrets, withOwner(t, func(c *call, tx *state.Tx, at storedOwner) (any, error) {
-			doc, err := of.Update(tx, at.org.ID, at.ownerID, c.params[t.Param], c.body, at.role.May(auth.ReadSecret) && !c.maskSecrets)
-			if err == nil && !at.secret {
-				doc = of.Masked(doc)
-			}
-			return written(c, at, doc, err)
-		})),
+		t.Route + ".list": reading(auth.Read, marksSecrets,
+			withOwner(t, func(c *call, r state.Reader, at storedOwner) (any, error) {
+				docs, err := of.List(r, at.org.ID, at.ownerID, at.secret)
+				c.showsSecret = c.showsSecret || slices.ContainsFunc(docs, of.ShowsSecret)
+				return list(docs), err
+			})),
+		t.Route + ".show": reading(auth.Read, marksSecrets,
+			withOwner(t, func(c *call, r state.Reader, at storedOwner) (any, error) {
+				doc, err := of.Get(r, at.org.ID, at.ownerID, c.params[t.Param], at.secret)
+				return respond(c, doc, err)
+			})),
+		t.Route + ".create": creating(need, marksSecrets,
+			withOwner(t, func(c *call, tx *state.Tx, at storedOwner) (any, error) {
+				doc, err := of.CreateJSON(tx, at.org.ID, at.ownerID, c.body, at.secret)
+				return written(c, at, doc, err)
+			})),
+		t.Route + ".update": changing(need, marksSecrets,
+			withOwner(t, func(c *call, tx *state.Tx, at storedOwner) (any, error) {
+				doc, err := of.Update(tx, at.org.ID, at.ownerID, c.params[t.Param], c.body,
+					at.role.May(auth.ReadSecret) && !c.maskSecrets)
+				if err == nil && !at.secret {
+					doc = of.Masked(doc)
+				}
+				return written(c, at, doc, err)
+			})),
 		t.Route + ".delete": acting(need, noSecrets, withOwner(t, func(c *call, tx *state.Tx, at storedOwner) (any, error) {
 			return nil, of.Delete(tx, at.org.ID, at.ownerID, c.params[t.Param])
 		})),

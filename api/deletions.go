@@ -11,8 +11,8 @@ import (
 // deletionWait is how long a request waits by default for a deletion in the background.
 const deletionWait = 10 * time.Second
 
-// writeOrMark runs the write of an endpoint. An object with many hosts is only marked as deleted, and so is one that was too large for
-// one transaction before (mark).
+// writeOrMark runs the write of an endpoint. An object with many hosts is only marked as deleted, and so is one that
+// was too large for one transaction before (mark).
 func (c *call) writeOrMark(tx *state.Tx, at scope, mark bool) (any, error) {
 	c.waitFor = ""
 	if c.endpoint.markDeleted == nil {
@@ -40,8 +40,8 @@ func markEnvironmentDeleted(_ *call, tx *state.Tx, at scope) error {
 	return orchestrate.MarkEnvironmentDeleted(tx, at.org.ID, at.env.ID)
 }
 
-// awaitDeletion waits until the leader has deleted what was marked. If that takes too long, a header says so. The response is the same,
-// since the object cannot be found any more.
+// awaitDeletion waits until the leader has deleted what was marked. If that takes too long, a header says so. The
+// response is the same, since the object cannot be found any more.
 func (c *call) awaitDeletion() {
 	if c.waitFor == "" {
 		return

@@ -24,7 +24,10 @@ func (s *site) runDeletions() {
 	s.t.Helper()
 	ctx, stop := context.WithCancel(context.Background())
 	over := make(chan struct{})
-	s.t.Cleanup(func() { stop(); <-over })
+	s.t.Cleanup(func() {
+		stop()
+		<-over
+	})
 	go func() {
 		defer close(over)
 		err := orchestrate.NewDeleter(s.db).Work(ctx, func(ctx context.Context) error {
@@ -95,8 +98,8 @@ func (s *site) addHosts(org, env string, hosts int) {
 	}
 }
 
-// TestDeletingManyHosts deletes an environment and an organization with 5,000 DEFINED hosts. It checks that an instance prevents
-// this, that a dry run deletes nothing, and that If-Match is checked.
+// TestDeletingManyHosts deletes an environment and an organization with 5,000 DEFINED hosts. It checks that an instance
+// prevents this, that a dry run deletes nothing, and that If-Match is checked.
 func TestDeletingManyHosts(t *testing.T) {
 	t.Parallel()
 	s := newSite(t).seed()
@@ -137,7 +140,10 @@ func TestDeletingManyHosts(t *testing.T) {
 	if n := hosts(); n != all {
 		t.Fatalf("a refused deletion took %d hosts", all-n)
 	}
-	s.update(func(tx *state.Tx) error { state.Delete[model.InstanceRow](tx, hostID); return nil })
+	s.update(func(tx *state.Tx) error {
+		state.Delete[model.InstanceRow](tx, hostID)
+		return nil
+	})
 	if a := s.raw("DELETE", big, "", "If-Match", `"1-00"`); a.status != http.StatusPreconditionFailed {
 		t.Errorf("with a tag of something else: %d", a.status)
 	}
@@ -155,20 +161,29 @@ func TestDeletingManyHosts(t *testing.T) {
 	s.play([]exchange{{"DELETE", "/organizations/crowd", "", 204, ""}, {"GET", "/organizations/crowd", "", 404, ""}})
 }
 
-// TestDeleteEnvironmentInBackground checks that an environment is invisible as soon as it is marked, and that a new one may have its name.
+// TestDeleteEnvironmentInBackground checks that an environment is invisible as soon as it is marked, and that a new one
+// may have its name.
 func TestDeleteEnvironmentInBackground(t *testing.T) {
 	t.Parallel()
 	s := newSite(t).seed()
 	s.addHosts("acme", "Big", 300)
 	big := inAcme + "/environments/Big"
 	var token struct{ ID string }
-	if err := json.Unmarshal([]byte(s.raw("POST", big+"/enrolltokens/", `{}`).body), &token); err != nil || token.ID == "" {
+	if err := json.Unmarshal([]byte(s.raw("POST", big+"/enrolltokens/", `{}`).body), &token); err != nil ||
+		token.ID == "" {
 		t.Fatalf("a token %q: %v", token.ID, err)
 	}
-	s.play([]exchange{{"POST", inAcme + "/hostgroups/", `{"name": "some", "hosts": [{"environment": "Big", "host": "h00001"}, {"environment": "Dev", "host": "web1"}]}`, 201, ""}})
+	s.play([]exchange{{
+		"POST",
+		inAcme + "/hostgroups/",
+		`{"name": "some", "hosts": [{"environment": "Big", "host": "h00001"}, {"environment": "Dev", "host": "web1"}]}`,
+		201,
+		"",
+	}})
 	got := s.later("DELETE", big, "")
 	s.waitDeleting()
-	if rec := s.lastOf("acme"); rec.Action != "environments.delete" || len(rec.Changes) != 1 || rec.Changes[0].Action != "deleted" || len(rec.Changes[0].Fields) == 0 {
+	if rec := s.lastOf("acme"); rec.Action != "environments.delete" || len(rec.Changes) != 1 ||
+		rec.Changes[0].Action != "deleted" || len(rec.Changes[0].Fields) == 0 {
 		t.Errorf("it is recorded as %+v", rec)
 	}
 	s.play([]exchange{
@@ -200,11 +215,14 @@ func TestDeleteEnvironmentInBackground(t *testing.T) {
 	if left := s.rowsLeft(); left["host"] != 4 || left["environment"] != 2 || left["enrolltoken"] != 0 {
 		t.Errorf("left are %v", left)
 	}
-	s.play([]exchange{{"GET", big, "", 200, `"hosts":["h00000","h00001","h00002"]`}, {"GET", inAcme + "/hostgroups/some", "", 200, `"host":"web1"`}})
+	s.play([]exchange{
+		{"GET", big, "", 200, `"hosts":["h00000","h00001","h00002"]`},
+		{"GET", inAcme + "/hostgroups/some", "", 200, `"host":"web1"`},
+	})
 }
 
-// TestDeleteOrganizationInBackground deletes an organization with rows in every table. Nothing of it remains, and another one
-// with the same name is unchanged.
+// TestDeleteOrganizationInBackground deletes an organization with rows in every table. Nothing of it remains, and
+// another one with the same name is unchanged.
 func TestDeleteOrganizationInBackground(t *testing.T) {
 	t.Parallel()
 	s := newSite(t).seed().seedTypes()
@@ -212,29 +230,39 @@ func TestDeleteOrganizationInBackground(t *testing.T) {
 	s.addHosts("acme", "Big", 300)
 	s.user("olga", "admin", "acme")
 	var key struct{ Token string }
-	if err := json.Unmarshal([]byte(s.raw("POST", inAcme+"/applicationkeys/", `{"name": "own", "method": "TOKEN", "group": "admin"}`).body), &key); err != nil || key.Token == "" {
+	if err := json.Unmarshal([]byte(s.raw("POST", inAcme+"/applicationkeys/",
+		`{"name": "own", "method": "TOKEN", "group": "admin"}`).body), &key); err != nil || key.Token == "" {
 		t.Fatalf("a key: %v", err)
 	}
 	s.play([]exchange{
-		{"POST", inAcme + "/jobs/", `{"name": "nightly", "action": "STOP_HOST", "input": "organizations/acme/environments/Dev/hosts/web1"}`, 201, ""},
+		{"POST", inAcme + "/jobs/",
+			`{"name": "nightly", "action": "STOP_HOST", "input": "organizations/acme/environments/Dev/hosts/web1"}`, 201, ""},
 		{"PUT", "/quotas/acme", `{"hosts": 400}`, 200, ""},
 		{"DELETE", inAcme, "", 409, "Dev/web1"},
 		{"DELETE", web1 + "/instance", "", 204, ""},
 	})
-	if a := s.raw("GET", "/organizations/", "", "Authorization", "", spec.HeaderAppKey, key.Token); a.status != http.StatusOK {
+	if a := s.raw("GET", "/organizations/", "", "Authorization", "",
+		spec.HeaderAppKey, key.Token); a.status != http.StatusOK {
 		t.Fatalf("the key: %d %s", a.status, a.body)
 	}
 	org := s.orgID("acme")
 	had := s.rowsLeft()
-	for _, table := range []string{"organization", "environment", "host", "application", "context", "setting", "group", "applicationkey", "platform", "distribution",
-		"platformcontext", "distributioncontext", "hostgroup", "orchestration", "pipeline", "webhook", "notification", "rpmmodule", "git", "job", "quota", "changecounter", "orgkey"} {
+	for _, table := range []string{
+		"organization", "environment", "host", "application", "context", "setting", "group",
+		"applicationkey", "platform", "distribution",
+		"platformcontext", "distributioncontext", "hostgroup", "orchestration", "pipeline", "webhook", "notification",
+		"rpmmodule", "git", "job", "quota", "changecounter", "orgkey",
+	} {
 		if had[table] == 0 {
 			t.Errorf("the organization has nothing in %s, of %v", table, had)
 		}
 	}
 	got := s.later("DELETE", inAcme, "")
 	s.waitDeleting()
-	for _, path := range []string{"", "/environments/", "/environments/Big", "/environments/Dev/hosts/web1", "/settings/", "/applications/web", "/events", "/audit", "/export", "/jobs/"} {
+	for _, path := range []string{
+		"", "/environments/", "/environments/Big", "/environments/Dev/hosts/web1", "/settings/",
+		"/applications/web", "/events", "/audit", "/export", "/jobs/",
+	} {
 		s.play([]exchange{{"GET", inAcme + path, "", 404, ""}})
 	}
 	s.play([]exchange{
@@ -243,7 +271,8 @@ func TestDeleteOrganizationInBackground(t *testing.T) {
 		{"PUT", "/quotas/acme", `{"hosts": 4}`, 404, ""},
 		{"GET", "/organizations/", "", 200, `"count":0`},
 	})
-	if a := s.raw("GET", "/organizations/", "", "Authorization", "", spec.HeaderAppKey, key.Token); a.status != http.StatusUnauthorized {
+	if a := s.raw("GET", "/organizations/", "", "Authorization", "", spec.HeaderAppKey,
+		key.Token); a.status != http.StatusUnauthorized {
 		t.Errorf("a key of what goes: %d %s", a.status, a.body)
 	}
 	due, next := jobs.Due(s.db.Local(), s.db.Local().Now())
@@ -258,7 +287,8 @@ func TestDeleteOrganizationInBackground(t *testing.T) {
 	}
 	s.waitDeleted()
 	err := state.Rows(s.db.Local(), func(r state.RawRow) error {
-		if (!strings.HasPrefix(r.Table, "_") && r.Table != "usage" && strings.Contains(fmt.Sprint(r.Key, r.Ranges, string(r.Value)), org)) || (r.Table == "_datakey" && r.Key == org) {
+		if (!strings.HasPrefix(r.Table, "_") && r.Table != "usage" &&
+			strings.Contains(fmt.Sprint(r.Key, r.Ranges, string(r.Value)), org)) || (r.Table == "_datakey" && r.Key == org) {
 			t.Errorf("a row of %s is left: %s %v %s", r.Table, r.Key, r.Ranges, r.Value)
 		}
 		return nil
@@ -323,7 +353,8 @@ func TestDeletionOutlivesRequest(t *testing.T) {
 	}
 	s.runDeletions()
 	s.waitDeleted()
-	if a := s.raw("DELETE", inAcme+"/environments/Dev/hosts/web1/applications/web", ""); a.header.Get(spec.HeaderDeleting) != "" {
+	if a := s.raw("DELETE", inAcme+"/environments/Dev/hosts/web1/applications/web",
+		""); a.header.Get(spec.HeaderDeleting) != "" {
 		t.Errorf("another deletion has the header: %v", a.header)
 	}
 }

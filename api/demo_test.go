@@ -39,7 +39,9 @@ func TestDemoApplicationsRoundTrip(t *testing.T) {
 			continue
 		}
 		s.call(s.admin, client.Op{Name: "applications.show", Params: map[string]string{"org": "acme", "app": name}}, &got)
-		for _, ours := range []string{"organization", "price", "version", "canPull", "canPush", "uuid", "publishedAs", "purchasedAs", "locked"} {
+		for _, ours := range []string{
+			"organization", "price", "version", "canPull", "canPush", "uuid", "publishedAs", "purchasedAs", "locked",
+		} {
 			delete(sent, ours)
 			delete(got, ours)
 		}

@@ -20,11 +20,18 @@ import (
 	"github.com/muster-hq/muster/fsm/state"
 )
 
-// designEndpoints returns the endpoints of design documents. Like applications, they are visible to everybody in the organization.
+// designEndpoints returns the endpoints of design documents. Like applications, they are visible to everybody in the
+// organization.
 func designEndpoints() map[string]endpoint {
 	return map[string]endpoint{
 		"inventory.designs.list": reading(auth.SeeName, noSecrets, listDesigns),
-		"inventory.designs.load": {need: auth.Design, secrets: noSecrets, body: objectBody, prepare: compileDesigns, write: withBody(loadDesigns)},
+		"inventory.designs.load": {
+			need:    auth.Design,
+			secrets: noSecrets,
+			body:    objectBody,
+			prepare: compileDesigns,
+			write:   withBody(loadDesigns),
+		},
 		"inventory.designs.delete": acting(auth.Design, noSecrets, func(c *call, tx *state.Tx, at scope) (any, error) {
 			row, err := inventory.GetDesign(tx, at.org.ID, c.params["design"])
 			if err == nil {
@@ -112,7 +119,9 @@ func queryView(c *call, r *state.View, at scope) (any, error) {
 		}
 	}
 	if incomplete > 0 {
-		result.Warnings = append(result.Warnings, fmt.Sprintf("the output of plugins on %d host(s) is left out: it may contain secrets that you may not see", incomplete))
+		result.Warnings = append(result.Warnings,
+			fmt.Sprintf("the output of plugins on %d host(s) is left out: it may contain secrets that you may not see",
+				incomplete))
 	}
 	return result, err
 }
@@ -133,8 +142,12 @@ func (c *call) viewJob(r state.Reader, at scope) (views.Job, error) {
 	}
 	name := design.Name + "/views/" + c.params["view"]
 	job := views.Job{
-		Views: map[string]model.View{name: view}, Query: name, Descending: c.flag("descending", false), Limit: math.MaxInt32,
-		StartKey: cmp.Or(c.query.Get("key"), c.query.Get("startkey")), EndKey: cmp.Or(c.query.Get("key"), c.query.Get("endkey")),
+		Views:      map[string]model.View{name: view},
+		Query:      name,
+		Descending: c.flag("descending", false),
+		Limit:      math.MaxInt32,
+		StartKey:   cmp.Or(c.query.Get("key"), c.query.Get("startkey")),
+		EndKey:     cmp.Or(c.query.Get("key"), c.query.Get("endkey")),
 	}
 	if c.flag("group", false) {
 		job.GroupLevel = math.MaxInt32
@@ -153,15 +166,20 @@ func (c *call) viewJob(r state.Reader, at scope) (views.Job, error) {
 	return job, nil
 }
 
-// systemRecord returns a host's documents as Vogeler's one document per host, and whether some are hidden from the caller. A host
-// without documents has no fields.
+// systemRecord returns a host's documents as Vogeler's one document per host, and whether some are hidden from the
+// caller. A host without documents has no fields.
 func (c *call) systemRecord(r state.Reader, at scope, h *model.HostRow) (doc views.Document, hidden bool) {
 	rows := state.List[model.DocumentRow](r, model.ObjectsOf(h.ID))
 	if len(rows) == 0 {
 		return doc, false
 	}
 	doc = views.Document{ID: h.Name, Fields: map[string][]byte{}}
-	meta := map[string]any{"_id": h.Name, "system_name": h.Name, "doc_type": "SystemRecord", "environment": nameOfHost(r, h).Environment}
+	meta := map[string]any{
+		"_id":         h.Name,
+		"system_name": h.Name,
+		"doc_type":    "SystemRecord",
+		"environment": nameOfHost(r, h).Environment,
+	}
 	slices.SortFunc(rows, func(a, b *model.DocumentRow) int { return a.Checked.At.Compare(b.Checked.At) })
 	for _, d := range rows {
 		if !c.seesOutput(r, at, h, d.Command) {

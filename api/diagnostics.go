@@ -50,7 +50,8 @@ func setLogLevel(c *call, _ *state.View, cl Cluster, doc spec.LogLevelRequest) (
 	return list(cl.SetLogLevel(c.req.Context(), doc.Level, d)), nil
 }
 
-// saveBundle streams a debug bundle. An error after the first byte closes the connection, so that the client notices it.
+// saveBundle streams a debug bundle. An error after the first byte closes the connection, so that the client notices
+// it.
 func saveBundle(c *call, _ *state.View, cl Cluster) (any, error) {
 	seconds, err := strconv.Atoi(cmp.Or(c.query.Get("seconds"), "5"))
 	if err != nil || seconds < 0 || seconds > maxProfileSeconds {
@@ -81,6 +82,7 @@ func (c *call) auditIfPossible() {
 	ctx, cancel := context.WithTimeout(c.req.Context(), within)
 	defer cancel()
 	if err := c.auditSeparately(ctx); err != nil {
-		c.srv.cfg.Log.Error("a request is served without a record in the audit log", "id", c.id, "route", c.route.Name, "caller", c.caller.name, "error", err)
+		c.srv.cfg.Log.Error("a request is served without a record in the audit log", "id", c.id,
+			"route", c.route.Name, "caller", c.caller.name, "error", err)
 	}
 }

@@ -45,7 +45,9 @@ func TestDiagnosticsOfFakeClusterAreCheckedAuditedAndForAdministrators(t *testin
 		}
 		s.call(s.admin, op, &response)
 	}
-	for _, op := range []client.Op{set("", ""), set("trace", ""), set("debug", "25h"), set("debug", "0s"), set("debug", "soon"), set("reset", "1m")} {
+	for _, op := range []client.Op{
+		set("", ""), set("trace", ""), set("debug", "25h"), set("debug", "0s"), set("debug", "soon"), set("reset", "1m"),
+	} {
 		if err := s.admin.Call(t.Context(), op, nil); model.CodeOf(err) != model.Invalid {
 			t.Errorf("%+v: %v", op.Body, err)
 		}

@@ -19,11 +19,13 @@ import (
 
 // Discovery connects the API to machines that ask to join without a token.
 type Discovery interface {
-	// Pending asks the leader for the machines with these codes that wait to join an environment. For nil it returns all, without inventories.
+	// Pending asks the leader for the machines with these codes that wait to join an environment. For nil it returns all,
+	// without inventories.
 	Pending(ctx context.Context, orgID, envID string, codes []string) ([]orchestrate.Candidate, error)
 	// Token returns the id and the public key of the token that is derived from a name.
 	Token(name string) (id string, key ed25519.PublicKey)
-	// Install returns the fingerprint that machines trust, the shell command that installs an agent, and why that may not work.
+	// Install returns the fingerprint that machines trust, the shell command that installs an agent, and why that may not
+	// work.
 	Install(req *http.Request, r state.Reader, d *model.DiscoveryRow) (trust, line string, warnings []string)
 	// SeesAddresses reports whether the broker reports the addresses of machines.
 	SeesAddresses() bool
@@ -35,9 +37,12 @@ func discoveryEndpoints() map[string]endpoint {
 	accept.prepare = fetchCandidates
 	reject.prepare = fetchCandidates
 	all := map[string]endpoint{
-		"discovery.show":   reading(auth.Manage, noSecrets, func(c *call, r state.Reader, at scope) (any, error) { return c.discovery(r, at), nil }),
+		"discovery.show": reading(auth.Manage, noSecrets, func(c *call, r state.Reader, at scope) (any, error) {
+			return c.discovery(r, at), nil
+		}),
 		"discovery.update": changing(auth.Manage, noSecrets, withBody(updateDiscovery)),
-		"discovery.accept": accept, "discovery.reject": reject,
+		"discovery.accept": accept,
+		"discovery.reject": reject,
 	}
 	for name, e := range all {
 		e.hostNeed = auth.ReadSecret // as for enrollment tokens
@@ -86,7 +91,8 @@ func updateDiscovery(c *call, tx *state.Tx, at scope, doc spec.DiscoveryRequest)
 		return c.discovery(tx, at), err
 	}
 	if !service.SeesAddresses() {
-		return nil, model.Errorf(model.Conflict, "autoAccept: RabbitMQ does not report the addresses of machines: accept them by hand, or use an enrollment token")
+		return nil, model.Errorf(model.Conflict,
+			"autoAccept: RabbitMQ does not report the addresses of machines: accept them by hand, or use an enrollment token")
 	}
 	if guard := at.roleGuard(tx.Untracked()); guard != nil { // a rule creates only new hosts without labels
 		err = guard.CheckHost(nil, &model.HostRow{Object: model.NewObject(at.org.ID, at.env.ID, "new")})
@@ -132,8 +138,14 @@ func listPendingMachines(c *call, view *state.View, at scope) (any, error) {
 		}
 		for _, m := range all {
 			doc := spec.PendingMachine{
-				Code: m.Code, Name: m.Name, Environment: env.Name, OS: strings.TrimSpace(m.Facts["os"] + " " + m.Facts["osVersion"]),
-				Since: model.FormatTime(m.Since), Seen: model.FormatTime(m.Seen), Duplicate: m.Duplicate(view), Facts: m.Facts,
+				Code:        m.Code,
+				Name:        m.Name,
+				Environment: env.Name,
+				OS:          strings.TrimSpace(m.Facts["os"] + " " + m.Facts["osVersion"]),
+				Since:       model.FormatTime(m.Since),
+				Seen:        model.FormatTime(m.Seen),
+				Duplicate:   m.Duplicate(view),
+				Facts:       m.Facts,
 			}
 			if m.Address.IsValid() {
 				doc.Address = m.Address.String()
@@ -159,7 +171,8 @@ func parseCodes(given []string) (codes []string, err error) {
 	for _, text := range given {
 		code := strings.ToUpper(text)
 		if !valid.MatchString(code) {
-			return nil, model.Errorf(model.Invalid, "codes: %.40q is not the code of a machine: give one like 7K2M-9QXD-41BF, which its agent logs", text)
+			return nil, model.Errorf(model.Invalid,
+				"codes: %.40q is not the code of a machine: give one like 7K2M-9QXD-41BF, which its agent logs", text)
 		}
 		if !slices.Contains(codes, code) {
 			codes = append(codes, code)
@@ -195,10 +208,13 @@ func fetchCandidates(c *call) error {
 func (c *call) candidatesOf(r state.Reader, at scope, given []string) (found []orchestrate.Candidate, err error) {
 	codes, err := parseCodes(given)
 	for _, code := range codes {
-		i := slices.IndexFunc(c.candidates, func(m orchestrate.Candidate) bool { return m.Code == code && m.EnvID == at.env.ID })
+		i := slices.IndexFunc(c.candidates, func(m orchestrate.Candidate) bool {
+			return m.Code == code && m.EnvID == at.env.ID
+		})
 		if i < 0 || !c.candidates[i].Pending(r) {
-			return nil, model.Errorf(model.NotFound, "no machine with the code %s is pending in environment %q: see muster host list --pending; "+
-				"after a change of leader, a machine is back within a minute", code, at.env.Name)
+			return nil, model.Errorf(model.NotFound,
+				"no machine with the code %s is pending in environment %q: see muster host list --pending; "+
+					"after a change of leader, a machine is back within a minute", code, at.env.Name)
 		}
 		found = append(found, c.candidates[i])
 	}
@@ -217,7 +233,8 @@ func acceptMachines(c *call, tx *state.Tx, at scope, doc spec.AcceptRequest) (an
 	var hosts []*model.HostRow
 	for _, m := range machines {
 		if why := m.Duplicate(tx.Before()); why != "" && len(machines) > 1 {
-			return nil, model.Errorf(model.Conflict, "the machine %s calls itself %q, and %s: leave it out, and accept it alone", m.Code, m.Name, why)
+			return nil, model.Errorf(model.Conflict, "the machine %s calls itself %q, and %s: leave it out, and accept it alone",
+				m.Code, m.Name, why)
 		}
 		a, err := orchestrate.AcceptMachine(tx, m, doc.Host)
 		if err != nil {
@@ -241,7 +258,8 @@ func (at scope) checkMayGiveMachines(tx *state.Tx, hosts []*model.HostRow) error
 			return err
 		}
 		if !at.sees(tx, false).Secrets(plan.HostSecrets(tx, h.ID)) {
-			return model.Errorf(model.Forbidden, "the machine of host %q would get secrets that you may not see: ask an administrator of the organization", h.Name)
+			return model.Errorf(model.Forbidden,
+				"the machine of host %q would get secrets that you may not see: ask an administrator of the organization", h.Name)
 		}
 	}
 	return nil

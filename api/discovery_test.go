@@ -49,7 +49,8 @@ func (w *waitingList) SeesAddresses() bool { return !w.rabbitMQ }
 
 const devDiscovery = inAcme + "/environments/Dev/discovery"
 
-// newDiscoverySite returns a site in whose environment Dev machines with these names wait. The code of each is codeOf its position.
+// newDiscoverySite returns a site in whose environment Dev machines with these names wait. The code of each is codeOf
+// its position.
 func newDiscoverySite(t *testing.T, names ...string) *site {
 	return newDiscoverySiteWith(t, nil, names...)
 }
@@ -62,8 +63,14 @@ func newDiscoverySiteWith(t *testing.T, change []func(*api.Config), names ...str
 	w.mu.Lock()
 	for i, name := range names {
 		w.all = append(w.all, orchestrate.Candidate{
-			Code: codeOf(i), EnvID: env.ID, Name: name, Address: netip.AddrFrom4([4]byte{10, 1, byte(i), 1}), Facts: map[string]string{"os": "debian"},
-			AgentID: fmt.Sprint("agent", i), PublicKey: rulestest.KeyOf(codeOf(i)), Shared: slices.Index(names, name) != i || slices.Contains(names[i+1:], name),
+			Code:      codeOf(i),
+			EnvID:     env.ID,
+			Name:      name,
+			Address:   netip.AddrFrom4([4]byte{10, 1, byte(i), 1}),
+			Facts:     map[string]string{"os": "debian"},
+			AgentID:   fmt.Sprint("agent", i),
+			PublicKey: rulestest.KeyOf(codeOf(i)),
+			Shared:    slices.Index(names, name) != i || slices.Contains(names[i+1:], name),
 		})
 	}
 	w.mu.Unlock()
@@ -103,8 +110,13 @@ func TestPendingMachinesAreSelectedAcceptedAndRejected(t *testing.T) {
 	t.Parallel()
 	s := newDiscoverySite(t, "a1", "a2", "b1", "twin", "twin", "web1")
 	for q, want := range map[string]string{
-		"": "a1 a2 b1 twin! twin! web1!", "a*": "a1 a2", "win": "twin! twin!", "address:10.1.0.0/23 -name:a1": "a2", "os:debian env:dev (a1 or name:b1)": "a1 b1",
-		"code:" + codeOf(2): "b1", "env:other": "",
+		"":                                  "a1 a2 b1 twin! twin! web1!",
+		"a*":                                "a1 a2",
+		"win":                               "twin! twin!",
+		"address:10.1.0.0/23 -name:a1":      "a2",
+		"os:debian env:dev (a1 or name:b1)": "a1 b1",
+		"code:" + codeOf(2):                 "b1",
+		"env:other":                         "",
 	} {
 		if got := s.pendingNames(q); got != want {
 			t.Errorf("%q selects %q, want %q", q, got, want)
@@ -175,7 +187,8 @@ func TestAcceptedMachineGetsOnlySecretsThatThePersonMaySee(t *testing.T) {
 		{"POST", inAcme + "/roles/", `{"name": "vault", "q": "label.vault:yes", "settings": [` + secretToken + `]}`, 201, ""},
 		{"POST", dev + "/hosts/", `{"name": "safe", "labels": {"vault": "yes"}}`, 201, `"roles":["vault"]`},
 		{"POST", inAcme + "/settings/", secretToken, 201, ""},
-		{"POST", inAcme + "/applications/", `{"name": "db", "format": 2, "files": [{"name": "f", "path": "/f", "content": "${token}"}]}`, 201, ""},
+		{"POST", inAcme + "/applications/",
+			`{"name": "db", "format": 2, "files": [{"name": "f", "path": "/f", "content": "${token}"}]}`, 201, ""},
 		{"POST", dev + "/hosts/", `{"name": "db1", "applications": ["db"]}`, 201, ""},
 		{"POST", dev + "/hosts/", `{"name": "plain"}`, 201, ""},
 	})
@@ -186,7 +199,8 @@ func TestAcceptedMachineGetsOnlySecretsThatThePersonMaySee(t *testing.T) {
 	bob := []string{"Authorization", basicAuth("bob", "bob-password")}
 	try := func(e exchange) {
 		t.Helper()
-		if a := s.raw(e.method, e.path, e.body, eve...); a.status != e.status || !strings.Contains(a.body, e.want) || strings.Contains(a.body, "hunter2") {
+		if a := s.raw(e.method, e.path, e.body, eve...); a.status != e.status ||
+			!strings.Contains(a.body, e.want) || strings.Contains(a.body, "hunter2") {
 			t.Errorf("%s %s %s: %d %s", e.method, e.path, e.body, a.status, a.body)
 		}
 	}

@@ -10,7 +10,8 @@ import (
 	"github.com/muster-hq/muster/internal/selector"
 )
 
-// maxPendingSelector is the size limit of a selector of pending machines, in bytes. Each value is compared with each machine.
+// maxPendingSelector is the size limit of a selector of pending machines, in bytes. Each value is compared with each
+// machine.
 const maxPendingSelector = 4 << 10
 
 type pendingFilter = func(spec.PendingMachine) bool
@@ -48,11 +49,14 @@ func pendingNode(node selector.Node) (pendingFilter, error) {
 		}[strings.ToLower(node.Key)]
 		if field != nil && (node.Key == "" || node.Operator == selector.Equal) {
 			return func(m spec.PendingMachine) bool {
-				return slices.ContainsFunc(node.Values, func(v selector.Value) bool { return pendingValue(strings.ToLower(node.Key), v, field(m)) })
+				return slices.ContainsFunc(node.Values, func(v selector.Value) bool {
+					return pendingValue(strings.ToLower(node.Key), v, field(m))
+				})
 			}, nil
 		}
 	}
-	return nil, model.Errorf(model.Invalid, "q: a pending machine is no host yet: select it by a pattern of its name, or by name:, code:, env:, address: and os:")
+	return nil, model.Errorf(model.Invalid, "q: a pending machine is no host yet: select it by a pattern of its name, "+
+		"or by name:, code:, env:, address: and os:")
 }
 
 // pendingParts returns a filter that returns decisive if a part does, and else the opposite.

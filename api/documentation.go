@@ -12,28 +12,38 @@ import (
 // newDocumentation returns the OpenAPI document of a server below root.
 func newDocumentation(root string) ([]byte, error) {
 	doc, err := spec.OpenAPI()
-	return bytes.Replace(doc, []byte(`"servers":[{"url":"/api"}]`), fmt.Appendf(nil, `"servers":[{"url":%q}]`, root), 1), err
+	return bytes.Replace(doc, []byte(`"servers":[{"url":"/api"}]`),
+		fmt.Appendf(nil, `"servers":[{"url":%q}]`, root), 1), err
 }
 
 // documentationEndpoints need no credentials, since every copy of this program has their content.
 func documentationEndpoints() map[string]endpoint {
 	return map[string]endpoint{
-		"collections.list": {secrets: noSecrets, run: func(*call, *state.View, scope) (any, error) {
-			all, err := spec.ListCollections()
-			return list(all), err
-		}},
-		"collections.show": {secrets: noSecrets, run: func(c *call, _ *state.View, _ scope) (any, error) {
-			return spec.GetCollection(c.params["name"])
-		}},
-		"openapi.show": {secrets: noSecrets, run: func(c *call, _ *state.View, _ scope) (any, error) {
-			doc, err := c.srv.docs()
-			if err != nil {
-				return nil, err
-			}
-			c.header.Set("Cache-Control", "no-cache")
-			response := reply{status: http.StatusOK, kind: kindJSON, body: doc}
-			response.tag = tagOf(0, response)
-			return c.withNotModified(response), nil
-		}},
+		"collections.list": {
+			secrets: noSecrets,
+			run: func(*call, *state.View, scope) (any, error) {
+				all, err := spec.ListCollections()
+				return list(all), err
+			},
+		},
+		"collections.show": {
+			secrets: noSecrets,
+			run: func(c *call, _ *state.View, _ scope) (any, error) {
+				return spec.GetCollection(c.params["name"])
+			},
+		},
+		"openapi.show": {
+			secrets: noSecrets,
+			run: func(c *call, _ *state.View, _ scope) (any, error) {
+				doc, err := c.srv.docs()
+				if err != nil {
+					return nil, err
+				}
+				c.header.Set("Cache-Control", "no-cache")
+				response := reply{status: http.StatusOK, kind: kindJSON, body: doc}
+				response.tag = tagOf(0, response)
+				return c.withNotModified(response), nil
+			},
+		},
 	}
 }

@@ -14,7 +14,8 @@ func TestDocumentation(t *testing.T) {
 		OpenAPI string
 		Paths   map[string]any
 	}
-	if err := json.Unmarshal([]byte(a.body), &doc); err != nil || a.status != 200 || doc.OpenAPI != "3.1.0" || len(doc.Paths) < 150 {
+	if err := json.Unmarshal([]byte(a.body), &doc); err != nil || a.status != 200 ||
+		doc.OpenAPI != "3.1.0" || len(doc.Paths) < 150 {
 		t.Fatalf("%d %v %d paths", a.status, err, len(doc.Paths))
 	}
 	small := s.raw("GET", "/openapi.json", "", "Accept-Encoding", "gzip")

@@ -35,9 +35,10 @@ func documentEndpoints() map[string]endpoint {
 		"host.inventory.documents.show":          reading(auth.Read, marksSecrets, showDocument),
 		"host.inventory.documents.versions.list": reading(auth.Read, marksSecrets, listDocumentVersions),
 		"host.inventory.documents.diff.show":     reading(auth.Read, marksSecrets, diffDocuments),
-		"host.inventory.documents.delete": acting(auth.Operate, noSecrets, func(c *call, tx *state.Tx, at scope) (any, error) {
-			return nil, inventory.Delete(tx, at.host, c.params["command"])
-		}),
+		"host.inventory.documents.delete": acting(auth.Operate, noSecrets,
+			func(c *call, tx *state.Tx, at scope) (any, error) {
+				return nil, inventory.Delete(tx, at.host, c.params["command"])
+			}),
 		"inventory.documents.list": reading(auth.SeeName, marksSecrets, listDocuments),
 		"inventory.packages.list":  reading(auth.SeeName, marksSecrets, listPackages),
 	}
@@ -48,8 +49,8 @@ func (c *call) seesOutput(r state.Reader, at scope, h *model.HostRow, command st
 	return inventory.Native(command) || c.seesPlugins(r, at, h.EnvID(), h.ID)
 }
 
-// seesPlugins reports whether the caller may see the output of a host's plugins. They may print whatever is on the machine, so that
-// needs the same rights as its files.
+// seesPlugins reports whether the caller may see the output of a host's plugins. They may print whatever is on the
+// machine, so that needs the same rights as its files.
 func (c *call) seesPlugins(r state.Reader, at scope, envID, hostID string) bool {
 	return !c.maskSecrets && at.seesPlugins(r, c.sees(r, at), envID, hostID)
 }
@@ -75,10 +76,20 @@ func nameOfHost(r state.Reader, h *model.HostRow) spec.HostName {
 }
 
 // describeDocument returns a version without its value.
-func (c *call) describeDocument(r state.Reader, at scope, h *model.HostRow, command string, v model.DocumentVersion) spec.Document {
+func (c *call) describeDocument(
+	r state.Reader, at scope, h *model.HostRow, command string, v model.DocumentVersion,
+) spec.Document {
 	out := spec.Document{
-		HostName: nameOfHost(r, h), Command: command, Version: v.Version, Format: v.Format, Changed: v.At,
-		DurationMS: v.DurationMS, ExitStatus: v.ExitStatus, Size: v.Size, Digest: v.Digest, Hidden: !c.seesOutput(r, at, h, command),
+		HostName:   nameOfHost(r, h),
+		Command:    command,
+		Version:    v.Version,
+		Format:     v.Format,
+		Changed:    v.At,
+		DurationMS: v.DurationMS,
+		ExitStatus: v.ExitStatus,
+		Size:       v.Size,
+		Digest:     v.Digest,
+		Hidden:     !c.seesOutput(r, at, h, command),
 	}
 	if d, _ := inventory.Get(r, h.ID, command); d != nil && d.Latest.Version == v.Version {
 		out.Checked = d.Checked.At
@@ -104,7 +115,8 @@ func (c *call) commandError(command, text string, hidden bool) string {
 	return text
 }
 
-// readableDocument returns a version whose value the caller is going to see. Errors: those of inventory.FindVersion, Forbidden.
+// readableDocument returns a version whose value the caller is going to see. Errors: those of inventory.FindVersion,
+// Forbidden.
 func (c *call) readableDocument(r state.Reader, at scope, h *model.HostRow, when string) (spec.Document, error) {
 	command := c.params["command"]
 	v, err := inventory.FindVersion(r, h, command, when)
@@ -113,13 +125,15 @@ func (c *call) readableDocument(r state.Reader, at scope, h *model.HostRow, when
 	}
 	out := c.describeDocument(r, at, h, command, v)
 	if out.Hidden {
-		return out, model.Errorf(model.Forbidden, "the output of %s may contain secrets of host %q that you may not see: ask a member of the organization's group users", command, h.Name)
+		return out, model.Errorf(model.Forbidden, "the output of %s may contain secrets of host %q that you may not see: "+
+			"ask a member of the organization's group users", command, h.Name)
 	}
 	c.showsOutput(command)
 	return out, nil
 }
 
-// valueAt returns the part of a document at a path, a list if there are several, or nil. "" and "." are the whole document.
+// valueAt returns the part of a document at a path, a list if there are several, or nil. "" and "." are the whole
+// document.
 func valueAt(r state.Reader, h *model.HostRow, d spec.Document, path string) (json.RawMessage, error) {
 	path = strings.TrimPrefix(path, ".")
 	if path == "" {
@@ -164,7 +178,8 @@ func showDocument(c *call, r state.Reader, at scope) (any, error) {
 		return nil, err
 	}
 	if out.Value, err = valueAt(r, at.host, out, c.query.Get("path")); err == nil && out.Value == nil {
-		err = model.Errorf(model.NotFound, "document %q of host %q has nothing at %.100q", out.Command, out.Host, c.query.Get("path"))
+		err = model.Errorf(model.NotFound, "document %q of host %q has nothing at %.100q",
+			out.Command, out.Host, c.query.Get("path"))
 	}
 	return out, err
 }
@@ -181,7 +196,8 @@ func listDocumentVersions(c *call, r state.Reader, at scope) (any, error) {
 	return list(items), nil
 }
 
-// diffDocuments compares two versions of a document, or the documents of two hosts. Without from, it takes the version before to.
+// diffDocuments compares two versions of a document, or the documents of two hosts. Without from, it takes the version
+// before to.
 func diffDocuments(c *call, r state.Reader, at scope) (any, error) {
 	other, err := otherHost(r, at, c.query.Get("other"))
 	if err != nil {
@@ -195,7 +211,8 @@ func diffDocuments(c *call, r state.Reader, at scope) (any, error) {
 	if from == "" && c.query.Get("other") == "" {
 		from = strconv.Itoa(max(out.To.Version-1, 1))
 	}
-	if out.From, err = c.readableDocument(r, at, at.host, inventory.NotBeforeFirst(r, at.host.ID, out.To.Command, from)); err != nil {
+	out.From, err = c.readableDocument(r, at, at.host, inventory.NotBeforeFirst(r, at.host.ID, out.To.Command, from))
+	if err != nil {
 		return nil, err
 	}
 	state.Admit(r, at.org.ID)
@@ -226,7 +243,8 @@ func otherHost(r state.Reader, at scope, name string) (*model.HostRow, error) {
 		hostName = name
 	}
 	if env, err := lookup.ByName[model.EnvironmentRow](r, at.org.ID, envName); err == nil {
-		if h, err := lookup.HostByName(r, at.org.ID, env.ID, hostName); err == nil && at.grants.role(env.ID, h.ID).May(auth.Read) {
+		if h, err := lookup.HostByName(r, at.org.ID, env.ID, hostName); err == nil &&
+			at.grants.role(env.ID, h.ID).May(auth.Read) {
 			return h, nil
 		}
 	}
@@ -281,7 +299,9 @@ func listDocuments(c *call, r state.Reader, at scope) (any, error) {
 // checkListSize ends the computation of a list that is too large, or that nobody waits for.
 func (c *call) checkListSize(rows, valueBytes int) error {
 	if rows > maxInventoryRows || valueBytes > maxValueBytes {
-		return model.Errorf(model.Invalid, "the response would have more than %d rows or %d MiB of values: select fewer hosts, or ask for less of each", maxInventoryRows, maxValueBytes>>20)
+		return model.Errorf(model.Invalid,
+			"the response would have more than %d rows or %d MiB of values: select fewer hosts, or ask for less of each",
+			maxInventoryRows, maxValueBytes>>20)
 	}
 	return c.req.Context().Err()
 }
@@ -324,8 +344,15 @@ func listPackages(c *call, r state.Reader, at scope) (any, error) {
 		for _, p := range matching {
 			if olderThan == "" || version.Installed(family, p.Installed, olderThan) < 0 {
 				items = append(items, spec.InstalledPackage{
-					HostName: nameOfHost(r, h.Row), Package: p.Name, Version: p.Installed, Offered: p.Offered, Security: p.Security, Held: p.Held,
-					Since: cmp.Or(dates[p.Name].Changed, first), Installed: cmp.Or(dates[p.Name].Installed, first), FirstReport: first,
+					HostName:    nameOfHost(r, h.Row),
+					Package:     p.Name,
+					Version:     p.Installed,
+					Offered:     p.Offered,
+					Security:    p.Security,
+					Held:        p.Held,
+					Since:       cmp.Or(dates[p.Name].Changed, first),
+					Installed:   cmp.Or(dates[p.Name].Installed, first),
+					FirstReport: first,
 				})
 			}
 		}

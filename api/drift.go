@@ -20,13 +20,17 @@ func driftEndpoints() map[string]endpoint {
 		"host.sync.show": reading(auth.Read, noSecrets, func(c *call, r state.Reader, at scope) (any, error) {
 			return document.Sync(r, at.host, c.sees(r, at)), nil
 		}),
-		"host.applications.files.diff.show": {need: auth.ReadSecret, secrets: marksSecrets, run: func(c *call, view *state.View, at scope) (any, error) {
-			diff, err := c.fileDiff(view, at, c.params["app"], c.params["file"], false)
-			if err == nil {
-				err = c.stillAllowed(at)
-			}
-			return diff, err
-		}},
+		"host.applications.files.diff.show": {
+			need:    auth.ReadSecret,
+			secrets: marksSecrets,
+			run: func(c *call, view *state.View, at scope) (any, error) {
+				diff, err := c.fileDiff(view, at, c.params["app"], c.params["file"], false)
+				if err == nil {
+					err = c.stillAllowed(at)
+				}
+				return diff, err
+			},
+		},
 	}
 }
 
@@ -65,12 +69,14 @@ func (c *call) fileDiff(r state.Reader, at scope, app, file string, repair bool)
 func (c *call) auditFileRead(at scope, path string) error {
 	c.at = at
 	c.showsSecret = true
-	object := strings.Join([]string{"organizations", at.org.Name, "environments", at.env.Name, "hosts", at.host.Name, "instance", "files"}, "/")
+	object := strings.Join([]string{"organizations", at.org.Name, "environments", at.env.Name,
+		"hosts", at.host.Name, "instance", "files"}, "/")
 	return c.auditSecretRead(object + path)
 }
 
-// addDrift adds the differences of files that a dry run would only repair: their description does not change, but their machines have
-// drifted from it or never got it. It leaves out what the caller may not read, and machines that do not answer.
+// addDrift adds the differences of files that a dry run would only repair: their description does not change, but their
+// machines have drifted from it or never got it. It leaves out what the caller may not read, and machines that do not
+// answer.
 func (c *call) addDrift(r state.Reader, at scope, p *model.Plan) {
 	reads := 0
 	for _, h := range p.Hosts {

@@ -21,7 +21,8 @@ func (c *call) wantsDryRun() (bool, error) {
 	case "false":
 		return false, nil
 	}
-	return false, model.Errorf(model.Invalid, "dry_run: give true or false, not %q; nothing was done", c.query.Get("dry_run"))
+	return false, model.Errorf(model.Invalid, "dry_run: give true or false, not %q; nothing was done",
+		c.query.Get("dry_run"))
 }
 
 // bodyWantsDryRun reads the field dry_run. The endpoint refuses a body that cannot be decoded.
@@ -37,7 +38,9 @@ func (c *call) bodyWantsDryRun() bool {
 func (c *call) dryRun() (reply, error) {
 	if c.endpoint.write == nil {
 		return encode(http.StatusOK, model.Plan{
-			DryRun: true, Objects: []model.PlanObjects{}, Hosts: []model.PlanHost{},
+			DryRun:  true,
+			Objects: []model.PlanObjects{},
+			Hosts:   []model.PlanHost{},
 			Untried: "nothing was done; this request changes nothing that a plan could show, so it was not tried, either",
 		})
 	}

@@ -170,10 +170,13 @@ func (p *planTester) random() exchange {
 	env := p.pick("Dev", "Prod", "Other")
 	host := inAcme + "/environments/" + env + "/hosts/" + p.pick("web1", "db1", "new")
 	app := p.pick("web", "second")
-	owner := p.pick(inAcme, inAcme+"/environments/"+env, host, host+"/applications/"+app, inAcme+"/hostgroups/all", inAcme+"/platforms/cloud", host+"/platform")
+	owner := p.pick(inAcme, inAcme+"/environments/"+env, host, host+"/applications/"+app, inAcme+"/hostgroups/all",
+		inAcme+"/platforms/cloud", host+"/platform")
 	key := p.pick("port", "a", "tls_key")
-	link := "organizations/acme/" + p.pick("", "environments/"+env+"/", "environments/"+env+"/hosts/new/", "hostgroups/all/") + "settings/" + p.pick("port", "a", "b")
-	value := p.pick(`"value": "81"`, `"value": "82"`, `"value": null`, `"link": "`+link+`"`, `"link": "`+link+`", "value": "9"`, `"property": "hostname"`, `"value": "7", "schema": {"final": true}`)
+	link := "organizations/acme/" + p.pick("", "environments/"+env+"/", "environments/"+env+"/hosts/new/",
+		"hostgroups/all/") + "settings/" + p.pick("port", "a", "b")
+	value := p.pick(`"value": "81"`, `"value": "82"`, `"value": null`, `"link": "`+link+`"`,
+		`"link": "`+link+`", "value": "9"`, `"property": "hostname"`, `"value": "7", "schema": {"final": true}`)
 	flags := p.pick("", "", "", "?trigger_application_handler=false", "?force=true")
 	switch p.rnd.IntN(24) {
 	case 0, 1, 2:
@@ -183,38 +186,90 @@ func (p *planTester) random() exchange {
 	case 5:
 		return exchange{method: "DELETE", path: owner + "/settings/" + key + flags}
 	case 6:
-		return exchange{method: "PUT", path: owner + "/settings/" + p.pick("", "?no_delete=true"), body: `{"newOrUpdatedSettings": [{"key": "` + key + `", ` + value + `}]}`}
+		return exchange{
+			method: "PUT",
+			path:   owner + "/settings/" + p.pick("", "?no_delete=true"),
+			body:   `{"newOrUpdatedSettings": [{"key": "` + key + `", ` + value + `}]}`,
+		}
 	case 7, 8:
 		return exchange{method: "POST", path: host + "/applications/", body: `{"application": "` + app + `"}`}
 	case 9:
 		return exchange{method: "DELETE", path: host + "/applications/" + app + flags}
 	case 10:
-		return exchange{method: "PUT", path: host + "/applications/" + app, body: `{"services": [{"name": "nginx", "enabled": ` + p.pick("true", "false") + `}]}`}
+		return exchange{
+			method: "PUT",
+			path:   host + "/applications/" + app,
+			body:   `{"services": [{"name": "nginx", "enabled": ` + p.pick("true", "false") + `}]}`,
+		}
 	case 11:
-		return exchange{method: "PUT", path: inAcme + "/applications/" + app + flags, body: p.pick(`{"packages": []}`, `{"packages": [{"name": "nginx"}, {"name": "curl"}]}`, `{"description": "x"}`,
-			`{"services": []}`, `{"services": [{"name": "nginx", "enabled": true}]}`, `{"users": [{"name": "u", "password": "clear"}]}`)}
+		return exchange{
+			method: "PUT",
+			path:   inAcme + "/applications/" + app + flags,
+			body: p.pick(`{"packages": []}`, `{"packages": [{"name": "nginx"}, {"name": "curl"}]}`, `{"description": "x"}`,
+				`{"services": []}`, `{"services": [{"name": "nginx", "enabled": true}]}`,
+				`{"users": [{"name": "u", "password": "clear"}]}`),
+		}
 	case 12:
-		return exchange{method: "POST", path: inAcme + "/applications/web/files/site.conf/content", body: p.pick("listen ${port}", "a ${a!}", "none ${nothing}", "${port} ${tls_key}", "")}
+		return exchange{
+			method: "POST",
+			path:   inAcme + "/applications/web/files/site.conf/content",
+			body:   p.pick("listen ${port}", "a ${a!}", "none ${nothing}", "${port} ${tls_key}", ""),
+		}
 	case 13:
-		return exchange{method: "PUT", path: inAcme + "/applications/web/parameters/Listen%20port", body: `{"value": "` + p.pick("80", "90") + `"}`}
+		return exchange{
+			method: "PUT",
+			path:   inAcme + "/applications/web/parameters/Listen%20port",
+			body:   `{"value": "` + p.pick("80", "90") + `"}`,
+		}
 	case 14:
 		return exchange{method: "PUT", path: host, body: `{"environment": "` + p.pick("Dev", "Prod") + `"}`}
 	case 15:
 		return exchange{method: "PUT", path: host, body: `{"name": "` + p.pick("web1", "db1", "new") + `"}`}
 	case 16:
-		return exchange{method: "POST", path: inAcme + "/environments/" + env + "/hosts/", body: `{"name": "new", "applications": ["` + app + `"], "settings": [{"key": "` + key + `", ` + value + `}]}`}
+		return exchange{
+			method: "POST",
+			path:   inAcme + "/environments/" + env + "/hosts/",
+			body:   `{"name": "new", "applications": ["` + app + `"], "settings": [{"key": "` + key + `", ` + value + `}]}`,
+		}
 	case 17:
-		return exchange{method: "DELETE", path: p.pick(host, host+"/instance/", inAcme+"/hostgroups/all", inAcme+"/environments/"+env)}
+		return exchange{
+			method: "DELETE",
+			path:   p.pick(host, host+"/instance/", inAcme+"/hostgroups/all", inAcme+"/environments/"+env),
+		}
 	case 18:
-		return exchange{method: "PUT", path: p.pick(host+"/_clone", inAcme+"/environments/"+env+"/_clone?name=Other", host+"/compliance/_rebuild")}
+		return exchange{
+			method: "PUT",
+			path:   p.pick(host+"/_clone", inAcme+"/environments/"+env+"/_clone?name=Other", host+"/compliance/_rebuild"),
+		}
 	case 19:
-		return exchange{method: "PUT", path: host + "/changes/" + fmt.Sprint(p.rnd.IntN(8)) + "/" + p.pick("_cancel", "_retry")}
+		return exchange{
+			method: "PUT",
+			path:   host + "/changes/" + fmt.Sprint(p.rnd.IntN(8)) + "/" + p.pick("_cancel", "_retry"),
+		}
 	case 20:
-		return exchange{method: "PUT", path: host + "/applications/" + app + "/" + p.pick("handler/reload/_run", "handler/h/_run", "files/site.conf/_update", "services/nginx/_restart", "services/nginx/_disable", "packages/nginx/_update?release=2")}
+		return exchange{
+			method: "PUT",
+			path: host + "/applications/" + app + "/" +
+				p.pick("handler/reload/_run", "handler/h/_run", "files/site.conf/_update", "services/nginx/_restart",
+					"services/nginx/_disable", "packages/nginx/_update?release=2"),
+		}
 	case 21:
-		return exchange{method: "PUT", path: inAcme + "/hostgroups/all", body: p.pick(`{"hosts": []}`, `{"hosts": [{"environment": "Dev", "host": "web1"}]}`, `{"hosts": [{"environment": "Prod", "host": "db1"}, {"environment": "Dev", "host": "web1"}]}`)}
+		return exchange{
+			method: "PUT",
+			path:   inAcme + "/hostgroups/all",
+			body: p.pick(`{"hosts": []}`, `{"hosts": [{"environment": "Dev", "host": "web1"}]}`,
+				`{"hosts": [{"environment": "Prod", "host": "db1"}, {"environment": "Dev", "host": "web1"}]}`),
+		}
 	case 22:
-		return exchange{method: "POST", path: inAcme + "/hostgroups/", body: `{"name": "all", "hosts": [{"environment": "Dev", "host": "web1"}], "settings": [{"key": "port", "value": "5"}]}`}
+		return exchange{
+			method: "POST",
+			path:   inAcme + "/hostgroups/",
+			body:   `{"name": "all", "hosts": [{"environment": "Dev", "host": "web1"}], "settings": [{"key": "port", "value": "5"}]}`,
+		}
 	}
-	return exchange{method: "PUT", path: inAcme + "/environments/" + env, body: `{"name": "` + url.PathEscape(p.pick("Dev", "Prod", "Other")) + `"}`}
+	return exchange{
+		method: "PUT",
+		path:   inAcme + "/environments/" + env,
+		body:   `{"name": "` + url.PathEscape(p.pick("Dev", "Prod", "Other")) + `"}`,
+	}
 }

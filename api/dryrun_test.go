@@ -21,35 +21,50 @@ import (
 // something. Routes without a body are missing.
 var tried = map[string]string{
 	"sites.apply":      `{"site": "shop", "writes": [{"method": "POST", "path": "/organizations/acme/environments/", "body": {"name": "OfSite"}}]}`,
-	"discovery.update": `{"autoAccept": ["10.1.0.0/16"]}`, "discovery.accept": codes("", 0), "discovery.reject": codes("", 0),
+	"discovery.update": `{"autoAccept": ["10.1.0.0/16"]}`,
+	"discovery.accept": codes("", 0), "discovery.reject": codes("", 0),
 	"rollouts.start": `{"q": "name:web1", "action": "reapply"}`, "hosts.pause": `{"for": "1h"}`,
 	"hosts.patch": `{"restart": true}`, "hosts.reboot": `{}`, "hosts.run": `{"argv": ["true"]}`,
-	"host.drift.waive": `{"resource": "site.conf", "for": "1h", "reason": "a test"}`, "host.drift.revoke": `{"resource": "site.conf"}`,
-	"host.drift.ask": `{"resource": "site.conf"}`, "host.drift.adopt": `{"resource": "site.conf"}`,
-	"inventory.runs.create": `{"command": "ps", "q": "name:web1"}`, "inventory.designs.load": `{"designs": [{"name": "other", "views": {"all": {"map": "doc => emit(1)"}}}]}`,
-	"purchased.create": `{"published": "node-exporter"}`, "purchased.update": `{"forceUpdate": true}`,
+	"host.drift.waive":  `{"resource": "site.conf", "for": "1h", "reason": "a test"}`,
+	"host.drift.revoke": `{"resource": "site.conf"}`,
+	"host.drift.ask":    `{"resource": "site.conf"}`, "host.drift.adopt": `{"resource": "site.conf"}`,
+	"inventory.runs.create":  `{"command": "ps", "q": "name:web1"}`,
+	"inventory.designs.load": `{"designs": [{"name": "other", "views": {"all": {"map": "doc => emit(1)"}}}]}`,
+	"purchased.create":       `{"published": "node-exporter"}`, "purchased.update": `{"forceUpdate": true}`,
 	"suspensions.set": `{"reason": "tried"}`,
 	"roles.create":    `{"name": "other", "q": "web*"}`, "host.instance.properties.set": `[{"key": "rack", "value": "7"}]`,
 	"jobs.create":          `{"name": "other", "action": "STOP_HOST", "input": "organizations/acme/environments/Dev/hosts/web1"}`,
-	"organizations.create": `{"name": "other"}`, "groups.update": `{"users": [{"username": "new"}]}`, "environment.groups.update": `{"users": []}`,
-	"host.groups.update": `{"users": []}`, "applicationkeys.create": `{"name": "other", "method": "TOKEN", "group": "users"}`,
-	"settings.create": `{"key": "other", "value": 1}`, "settings.update": `{"value": 82}`, "settings.bulk": `{"newOrUpdatedSettings": [{"key": "port", "value": 83}]}`,
+	"organizations.create": `{"name": "other"}`, "groups.update": `{"users": [{"username": "new"}]}`,
+	"environment.groups.update": `{"users": []}`,
+	"host.groups.update":        `{"users": []}`,
+	"applicationkeys.create":    `{"name": "other", "method": "TOKEN", "group": "users"}`,
+	"settings.create":           `{"key": "other", "value": 1}`, "settings.update": `{"value": 82}`,
+	"settings.bulk":              `{"newOrUpdatedSettings": [{"key": "port", "value": 83}]}`,
 	"hostgroups.settings.create": `{"key": "other", "value": 1}`, "hostgroups.settings.update": `{"value": 82}`,
-	"hostgroups.settings.bulk": `{"newOrUpdatedSettings": []}`, "environments.create": `{"name": "other"}`, "hosts.create": `{"name": "other"}`,
-	"host.applications.create": `{"application": "second"}`, "host.applications.update": `{"services": [{"name": "nginx", "enabled": false}]}`,
-	"host.platform.set": `{"platform": "cloud"}`, "host.distribution.set": `{"distribution": "os"}`,
-	"platforms.create": strings.Replace(cloudPlatform, "cloud", "other", 1), "distributions.create": strings.Replace(osDistribution, `"os"`, `"other"`, 1),
-	"applications.create": strings.Replace(webApplication, "web", "other", 1), "files.create": `{"name": "other", "path": "/etc/other"}`,
-	"parameters.create": `{"name": "other", "key": "other", "value": 1}`, "parameters.update": `{"value": "84"}`,
-	"hostgroups.create": `{"name": "other"}`, "orchestrations.create": `{"name": "other"}`, "orchestrations.handlers.create": `{"name": "other", "triggers": []}`,
-	"pipelines.create": `{"name": "other"}`, "pipelines.stages.create": `{"name": "other"}`, "pipelines.stages.steps.create": `{"name": "other", "webhook": "hook"}`,
+	"hostgroups.settings.bulk": `{"newOrUpdatedSettings": []}`, "environments.create": `{"name": "other"}`,
+	"hosts.create":             `{"name": "other"}`,
+	"host.applications.create": `{"application": "second"}`,
+	"host.applications.update": `{"services": [{"name": "nginx", "enabled": false}]}`,
+	"host.platform.set":        `{"platform": "cloud"}`, "host.distribution.set": `{"distribution": "os"}`,
+	"platforms.create":     strings.Replace(cloudPlatform, "cloud", "other", 1),
+	"distributions.create": strings.Replace(osDistribution, `"os"`, `"other"`, 1),
+	"applications.create":  strings.Replace(webApplication, "web", "other", 1),
+	"files.create":         `{"name": "other", "path": "/etc/other"}`,
+	"parameters.create":    `{"name": "other", "key": "other", "value": 1}`, "parameters.update": `{"value": "84"}`,
+	"hostgroups.create": `{"name": "other"}`, "orchestrations.create": `{"name": "other"}`,
+	"orchestrations.handlers.create": `{"name": "other", "triggers": []}`,
+	"pipelines.create":               `{"name": "other"}`, "pipelines.stages.create": `{"name": "other"}`,
+	"pipelines.stages.steps.create":   `{"name": "other", "webhook": "hook"}`,
 	"orchestrations.contexts.restart": `{"skipError": false}`, "pipelines.contexts.restart": `{"skipError": false}`,
 	"orchestrations.handlers.update": `{"triggers": ["port"]}`,
 	"webhooks.create":                `{"name": "other", "method": "PUT", "protocol": "HTTPS", "serverName": "example.org", "authenticationMethod": "NO_AUTH"}`,
-	"notifications.create":           `{"channel": "other", "value": "{}"}`, "applications.rpmmodules.create": `{"name": "other", "stream": "20"}`,
-	"applications.gits.create": `{"name": "other", "endpoint": "https://example.org/other.git", "authenticationMethod": "HTTPS"}`,
-	"users.create":             `{"username": "other", "password": "a long password"}`, "users.password": `{"password": "a long password"}`,
-	"users.update": `{"fullname": "T"}`, "enrolltokens.create": `{"uses": 1}`, "account.totp.confirm": `{"code": "123456"}`,
+	"notifications.create":           `{"channel": "other", "value": "{}"}`,
+	"applications.rpmmodules.create": `{"name": "other", "stream": "20"}`,
+	"applications.gits.create":       `{"name": "other", "endpoint": "https://example.org/other.git", "authenticationMethod": "HTTPS"}`,
+	"users.create":                   `{"username": "other", "password": "a long password"}`,
+	"users.password":                 `{"password": "a long password"}`,
+	"users.update":                   `{"fullname": "T"}`, "enrolltokens.create": `{"uses": 1}`,
+	"account.totp.confirm": `{"code": "123456"}`,
 }
 
 // described is the default body, a patch of any object.
@@ -65,10 +80,14 @@ func siteForEveryWrite(t *testing.T, change ...func(*api.Config)) (s *site, rout
 		{"POST", inAcme + "/applicationkeys/", `{"name": "port", "method": "TOKEN", "group": "users"}`, 201, ""},
 		{"POST", inAcme + "/orchestrations/roll/handlers/", `{"name": "reload", "triggers": []}`, 201, ""},
 		{"POST", "/users/", `{"username": "t", "password": "a long password"}`, 201, ""},
-		{"POST", inAcme + "/jobs/", `{"name": "nightly", "action": "DELETE_INSTANCE", "input": "organizations/acme/environments/Dev/hosts/web1"}`, 201, ""},
+		{"POST", inAcme + "/jobs/",
+			`{"name": "nightly", "action": "DELETE_INSTANCE", "input": "organizations/acme/environments/Dev/hosts/web1"}`,
+			201, ""},
 	})
-	for _, level := range []string{inAcme, inAcme + "/environments/Dev", web1, web1 + "/applications/web", web1 + "/platform", web1 + "/distribution",
-		inAcme + "/platforms/cloud", inAcme + "/distributions/os", inAcme + "/hostgroups/all", inAcme + "/roles/fronts"} {
+	for _, level := range []string{
+		inAcme, inAcme + "/environments/Dev", web1, web1 + "/applications/web", web1 + "/platform", web1 + "/distribution",
+		inAcme + "/platforms/cloud", inAcme + "/distributions/os", inAcme + "/hostgroups/all", inAcme + "/roles/fronts",
+	} {
 		s.do("POST", level+"/settings/", `{"key": "port", "value": "81"}`)
 	}
 	seeded := s.seedInventory()
@@ -78,7 +97,8 @@ func siteForEveryWrite(t *testing.T, change ...func(*api.Config)) (s *site, rout
 	runs := s.seedRuns()
 	seeded["request"] = s.seedRequest()
 	for _, r := range spec.Routes() {
-		if !r.Built() || r.Name == "host.preview" || r.Name == "organizations.export" || (r.Method == spec.GET && !strings.Contains(r.Name, ".link.") && r.Name != "links.show") {
+		if !r.Built() || r.Name == "host.preview" || r.Name == "organizations.export" ||
+			(r.Method == spec.GET && !strings.Contains(r.Name, ".link.") && r.Name != "links.show") {
 			continue
 		}
 		for param, name := range seeded {
@@ -122,7 +142,8 @@ func TestDryRunOfEveryWriteChangesNothing(t *testing.T) {
 	}
 }
 
-// seedRollouts gives web1 drift, a maintenance window and rollouts. It returns the id of one that allows it for each route.
+// seedRollouts gives web1 drift, a maintenance window and rollouts. It returns the id of one that allows it for each
+// route.
 func (s *site) seedRollouts() map[string]string {
 	s.t.Helper()
 	restart := func() string {
@@ -131,7 +152,10 @@ func (s *site) seedRollouts() map[string]string {
 	paused := restart()
 	failed := restart()
 	edit := s.raw("PUT", web1+"/applications/web/settings/port", `{"value": "85"}`).header.Get(spec.HeaderRollout)
-	s.play([]exchange{{"PUT", inAcme + "/rollouts/" + paused + "/_pause", "", 200, ""}, {"PUT", web1 + "/_pause", `{"for": "1h"}`, 200, ""}})
+	s.play([]exchange{
+		{"PUT", inAcme + "/rollouts/" + paused + "/_pause", "", 200, ""},
+		{"PUT", web1 + "/_pause", `{"for": "1h"}`, 200, ""},
+	})
 	s.update(func(tx *state.Tx) error {
 		org, _ := lookup.OrganizationByName(tx, "acme")
 		row := *state.List[model.RolloutHostRow](tx, model.ObjectsOf(model.RolloutKey(org.ID, failed)))[0]
@@ -139,7 +163,13 @@ func (s *site) seedRollouts() map[string]string {
 		return errors.Join(state.Put(tx, &row), putDrift(tx, row.HostID, `{"mode": "0644"}`, `{"mode": "0600"}`))
 	})
 	s.play([]exchange{{"PUT", web1 + "/drift/_waive", tried["host.drift.waive"], 200, ""}})
-	return map[string]string{"rollouts.pause": edit, "rollouts.cancel": edit, "rollouts.revert": edit, "rollouts.resume": paused, "rollouts.retry": failed}
+	return map[string]string{
+		"rollouts.pause":  edit,
+		"rollouts.cancel": edit,
+		"rollouts.revert": edit,
+		"rollouts.resume": paused,
+		"rollouts.retry":  failed,
+	}
 }
 
 // try sends the dry run of a write.
@@ -221,30 +251,40 @@ func (s *site) plan(method, path, body string) model.Plan {
 func TestDryRunShowsThePlan(t *testing.T) {
 	t.Parallel()
 	s := newSite(t).seed()
-	content := client.Op{Name: "files.content.set", Level: "application", Params: map[string]string{"org": "acme", "app": "web", "file": "site.conf"}}
-	if err := s.admin.Upload(t.Context(), content, "x", []byte("head\nlisten ${port};\nkey ${tls_key};\nown ${own};\n")); err != nil {
+	content := client.Op{
+		Name:   "files.content.set",
+		Level:  "application",
+		Params: map[string]string{"org": "acme", "app": "web", "file": "site.conf"},
+	}
+	if err := s.admin.Upload(t.Context(), content, "x",
+		[]byte("head\nlisten ${port};\nkey ${tls_key};\nown ${own};\n")); err != nil {
 		t.Fatal(err)
 	}
 	s.play([]exchange{
 		{"POST", inAcme + "/settings/", `{"key": "own", "value": "s3cret-setting", "schema": {"secret": true}}`, 201, ""},
 	})
 	install := s.plan("POST", web1+"/applications/?dry_run=true", `{"application": "web"}`)
-	if install.Count != 1 || install.Hosts[0].Host != "web1" || install.Hosts[0].Environment != "Dev" || len(install.Hosts[0].Changes) != 1 {
+	if install.Count != 1 || install.Hosts[0].Host != "web1" || install.Hosts[0].Environment != "Dev" ||
+		len(install.Hosts[0].Changes) != 1 {
 		t.Fatalf("installing: %+v", install)
 	}
-	if d := diffs(install); d != "--- /dev/null\n+++ b/etc/nginx/site.conf\n@@ -0,0 +1,4 @@\n+head\n+listen 80;\n+key ********;\n+own ********;\n" {
+	if d := diffs(install); d !=
+		"--- /dev/null\n+++ b/etc/nginx/site.conf\n@@ -0,0 +1,4 @@\n+head\n+listen 80;\n+key ********;\n+own ********;\n" {
 		t.Errorf("installing: %s", d)
 	}
 	s.do("POST", web1+"/applications/", `{"application": "web"}`)
-	set := s.plan("PUT", inAcme+"/environments/Dev/settings/?no_delete=true&dry_run=True", `{"newOrUpdatedSettings": [{"key": "port", "value": "8080"}, {"key": "tls_key", "value": "s3cret-two"}]}`)
-	if want := "--- a/etc/nginx/site.conf\n+++ b/etc/nginx/site.conf\n@@ -1,4 +1,4 @@\n head\n-listen 80;\n+listen 8080;\n key ********;\n own ********;\n"; diffs(set) != want {
+	set := s.plan("PUT", inAcme+"/environments/Dev/settings/?no_delete=true&dry_run=True",
+		`{"newOrUpdatedSettings": [{"key": "port", "value": "8080"}, {"key": "tls_key", "value": "s3cret-two"}]}`)
+	if want := "--- a/etc/nginx/site.conf\n+++ b/etc/nginx/site.conf\n@@ -1,4 +1,4 @@\n head\n-listen 80;\n" +
+		"+listen 8080;\n key ********;\n own ********;\n"; diffs(set) != want {
 		t.Errorf("a setting: %s", diffs(set))
 	}
 	if len(set.Objects) != 1 || set.Objects[0] != (model.PlanObjects{Kind: "setting.created", Count: 2}) {
 		t.Errorf("a setting: %+v", set.Objects)
 	}
 	tasks := set.Hosts[0].Changes[0].Tasks
-	if len(tasks) != 2 || tasks[0].Action != "apply" || tasks[1].Action != "restart" || tasks[1].Resource != "nginx" || set.Hosts[0].Changes[0].OrderNum != 1 {
+	if len(tasks) != 2 || tasks[0].Action != "apply" || tasks[1].Action != "restart" ||
+		tasks[1].Resource != "nginx" || set.Hosts[0].Changes[0].OrderNum != 1 {
 		t.Errorf("a setting: %+v", tasks)
 	}
 	gone := s.plan("DELETE", web1+"/applications/web?dry_run=true", "")
@@ -259,7 +299,8 @@ func TestDryRunShowsThePlan(t *testing.T) {
 	// Hosts that the caller may not read are only counted.
 	s.user("ann", "users", "acme")
 	s.join("ann", "no access", "acme/Dev")
-	a := s.raw("PUT", inAcme+"/settings/?no_delete=true&dry_run=true", `{"newOrUpdatedSettings": [{"key": "port", "value": "8080"}]}`, "Authorization", basicAuth("ann", "ann-password"))
+	a := s.raw("PUT", inAcme+"/settings/?no_delete=true&dry_run=true",
+		`{"newOrUpdatedSettings": [{"key": "port", "value": "8080"}]}`, "Authorization", basicAuth("ann", "ann-password"))
 	if !strings.Contains(a.body, `"count":0,"hosts":[],"noAccessToAllResources":true`) {
 		t.Errorf("without access: %d %s", a.status, a.body)
 	}
@@ -292,19 +333,26 @@ func TestDryRunRefusesWhatTheWriteWould(t *testing.T) {
 		{"DELETE", inAcme + "/environments/None?dry_run=true", "", "no environment", 404},
 	} {
 		index := s.db.Local().Index()
-		if a := s.raw(c.method, c.path, c.body); a.status != c.status || !strings.Contains(a.body, c.want) || s.db.Local().Index() != index {
+		if a := s.raw(c.method, c.path, c.body); a.status != c.status ||
+			!strings.Contains(a.body, c.want) || s.db.Local().Index() != index {
 			t.Errorf("%s %s: %d %s", c.method, c.path, a.status, a.body)
 		}
 	}
 	s.user("eve", "readonly", "acme")
-	if a := s.raw("PUT", inAcme+"?dry_run=true", `{"description": "d"}`, "Authorization", basicAuth("eve", "eve-password")); a.status != 403 {
+	if a := s.raw("PUT", inAcme+"?dry_run=true", `{"description": "d"}`, "Authorization",
+		basicAuth("eve", "eve-password")); a.status != 403 {
 		t.Errorf("who may only read tries a write: %d %s", a.status, a.body)
 	}
 	if a := s.raw("GET", inAcme+"?dry_run=x", ""); a.status != 200 {
 		t.Errorf("a read does not know the parameter: %d %s", a.status, a.body)
 	}
 	// A dry run with a content that is too large for one transaction.
-	big := client.Op{Name: "files.content.set", Level: "application", Params: map[string]string{"org": "acme", "app": "web", "file": "site.conf"}, Query: map[string][]string{"dry_run": {"true"}}}
+	big := client.Op{
+		Name:   "files.content.set",
+		Level:  "application",
+		Params: map[string]string{"org": "acme", "app": "web", "file": "site.conf"},
+		Query:  map[string][]string{"dry_run": {"true"}},
+	}
 	index := s.db.Local().Index()
 	random := make([]byte, 1<<20)
 	if _, err := rand.Read(random); err != nil {

@@ -8,8 +8,8 @@ import (
 	"testing"
 )
 
-// TestEndlessTemplates renders endless or huge files on each route that renders. Each ends with an error that names the line,
-// while other requests are answered.
+// TestEndlessTemplates renders endless or huge files on each route that renders. Each ends with an error that names the
+// line, while other requests are answered.
 func TestEndlessTemplates(t *testing.T) {
 	t.Parallel()
 	s := newSite(t).seed()
@@ -49,7 +49,8 @@ func TestEndlessTemplates(t *testing.T) {
 			}
 			continue
 		}
-		if a := s.raw("GET", web1+"/applications/web/files/site.conf", ""); a.status < 400 || a.status >= 500 || !strings.Contains(a.errors(t), "line ") {
+		if a := s.raw("GET", web1+"/applications/web/files/site.conf", ""); a.status < 400 || a.status >= 500 ||
+			!strings.Contains(a.errors(t), "line ") {
 			t.Errorf("%s, rendered for a host: %d %.300s", name, a.status, a.body)
 		}
 	}

@@ -13,8 +13,8 @@ type (
 	runFunc   = func(c *call, view *state.View, at scope) (any, error)
 )
 
-// endpoint handles a route. Exactly one of read, write and run is set. Everything that differs between routes is a field here; no code
-// compares route names.
+// endpoint handles a route. Exactly one of read, write and run is set. Everything that differs between routes is a
+// field here; no code compares route names.
 type endpoint struct {
 	// need is the action that the caller must be allowed at the organization, environment or host in the path.
 	need auth.Action
@@ -52,7 +52,8 @@ type endpoint struct {
 	// run does everything else: it streams, asks machines, or changes the cluster.
 	run runFunc
 
-	// owner replaces credentials for a run endpoint whose path is a secret. It returns the id of the organization, or NotFound.
+	// owner replaces credentials for a run endpoint whose path is a secret. It returns the id of the organization, or
+	// NotFound.
 	owner func(c *call, r state.Reader) (orgID string, err error)
 	// prepare runs once before the transaction, for slow or large work.
 	prepare func(c *call) error
@@ -72,7 +73,8 @@ const (
 	holdsSecrets         // always, or possibly
 )
 
-// auditing says how a request that is no transaction is recorded in the audit log. Writes are always recorded in their transaction.
+// auditing says how a request that is no transaction is recorded in the audit log. Writes are always recorded in their
+// transaction.
 type auditing int
 
 const (
@@ -103,7 +105,9 @@ func (e endpoint) missing(r spec.Route) string {
 }
 
 // withBody calls f with the document in the body.
-func withBody[D, X any, R state.Reader](f func(c *call, r R, at X, doc D) (any, error)) func(c *call, r R, at X) (any, error) {
+func withBody[D, X any, R state.Reader](
+	f func(c *call, r R, at X, doc D) (any, error),
+) func(c *call, r R, at X) (any, error) {
 	return func(c *call, r R, at X) (any, error) {
 		doc, err := model.Decode[D](c.body)
 		if err != nil {

@@ -14,7 +14,8 @@ import (
 	"github.com/muster-hq/muster/api/spec"
 )
 
-// A new endpoint must say whether its responses can hold secrets, and how it gets into the audit log if it is no transaction.
+// A new endpoint must say whether its responses can hold secrets, and how it gets into the audit log if it is no
+// transaction.
 func TestEndpointsDeclareSecretsAndAudit(t *testing.T) {
 	t.Parallel()
 	all := endpoints()
@@ -34,7 +35,8 @@ func TestEndpointsReadTheDeclaredKindOfBody(t *testing.T) {
 		kind := all[r.Name].body
 		declared := r.Body.Type
 		isJSON := kind != noBody && kind != textBody && kind != streamBody && !kind.isUpload()
-		if kind.isUpload() != (r.Body.Media == spec.MediaForm) || isJSON != (declared != nil) || (isJSON && (kind == listBody) != (declared.Kind() == reflect.Slice)) {
+		if kind.isUpload() != (r.Body.Media == spec.MediaForm) || isJSON != (declared != nil) ||
+			(isJSON && (kind == listBody) != (declared.Kind() == reflect.Slice)) {
 			t.Errorf("%s declares the body %q, and reads one of kind %d", r.Name, r.Body, kind)
 		}
 	}
@@ -80,7 +82,8 @@ func UndeclaredSecret(route string, doc []byte) string {
 	return string(rest[:min(len(rest), 60)])
 }
 
-// afterSecret returns the rest of a document, beginning with the first secret field that is not empty or false; nil without one.
+// afterSecret returns the rest of a document, beginning with the first secret field that is not empty or false; nil
+// without one.
 func afterSecret(doc []byte) []byte {
 	for {
 		i := bytes.IndexByte(doc, '"')
@@ -89,11 +92,13 @@ func afterSecret(doc []byte) []byte {
 		}
 		doc = doc[i+1:]
 		for _, name := range []string{"secret", "password", "token", "secretKey", "jwtToken"} {
-			if len(doc) < len(name)+2 || doc[len(name)] != '"' || doc[len(name)+1] != ':' || !bytes.EqualFold(doc[:len(name)], []byte(name)) {
+			if len(doc) < len(name)+2 || doc[len(name)] != '"' || doc[len(name)+1] != ':' ||
+				!bytes.EqualFold(doc[:len(name)], []byte(name)) {
 				continue
 			}
 			value := doc[len(name)+2:]
-			if !bytes.HasPrefix(value, []byte("false")) && !bytes.HasPrefix(value, []byte("null")) && !bytes.HasPrefix(value, []byte(`""`)) {
+			if !bytes.HasPrefix(value, []byte("false")) && !bytes.HasPrefix(value, []byte("null")) &&
+				!bytes.HasPrefix(value, []byte(`""`)) {
 				return doc
 			}
 		}
@@ -103,8 +108,10 @@ func afterSecret(doc []byte) []byte {
 func TestAfterSecretFindsSecretFields(t *testing.T) {
 	t.Parallel()
 	for doc, want := range map[string]bool{
-		`{"schema":{"secret":true}}`: true, `{"schema":{"Secret":true}}`: true, `{"schema":{"secret":false}}`: false, `{"password":"x"}`: true,
-		`{"password":""}`: false, `{"token":null}`: false, `{"access":{"secretKey":"S"}}`: true, `{"a":"token"}`: false, `{"secrets":1}`: false,
+		`{"schema":{"secret":true}}`: true, `{"schema":{"Secret":true}}`: true,
+		`{"schema":{"secret":false}}`: false, `{"password":"x"}`: true,
+		`{"password":""}`: false, `{"token":null}`: false, `{"access":{"secretKey":"S"}}`: true,
+		`{"a":"token"}`: false, `{"secrets":1}`: false,
 		`["a","secret":`: true, `"secret"`: false, ``: false, `{"jwtToken":"e"}`: true,
 	} {
 		if got := afterSecret([]byte(doc)) != nil; got != want {
@@ -121,14 +128,19 @@ func TakesKey(route string) bool {
 // The services are nil, so a method that does not ask for a turn panics.
 func TestPlatformsCannotBeAskedWithoutARequest(t *testing.T) {
 	t.Parallel()
-	cfg := admitted(Config{Machines: struct{ Machines }{}, Platforms: struct{ Platforms }{}, Consoles: struct{ Consoles }{}})
+	cfg := admitted(Config{
+		Machines:  struct{ Machines }{},
+		Platforms: struct{ Platforms }{},
+		Consoles:  struct{ Consoles }{},
+	})
 	for _, service := range []any{cfg.Machines, cfg.Platforms, cfg.Consoles} {
 		for method, call := range reflect.ValueOf(service).Methods() {
 			var args []reflect.Value
 			for kind := range call.Type().Ins() {
 				args = append(args, reflect.Zero(kind))
 			}
-			if len(args) == 0 || args[0].Type() != reflect.TypeFor[context.Context]() || method.Name == "Output" { // the leader has the output
+			// The leader has the output.
+			if len(args) == 0 || args[0].Type() != reflect.TypeFor[context.Context]() || method.Name == "Output" {
 				continue
 			}
 			args[0] = reflect.ValueOf(t.Context())

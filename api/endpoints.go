@@ -17,7 +17,8 @@ import (
 func endpoints() map[string]endpoint {
 	all := map[string]endpoint{}
 	for _, some := range []map[string]endpoint{
-		accountEndpoints(), oidcEndpoints(), invitationEndpoints(), organizationEndpoints(), groupEndpoints(), keyEndpoints(), settingEndpoints(), environmentEndpoints(),
+		accountEndpoints(), oidcEndpoints(), invitationEndpoints(), organizationEndpoints(), groupEndpoints(),
+		keyEndpoints(), settingEndpoints(), environmentEndpoints(),
 		fleetEndpoints(),
 		discoveryEndpoints(), orchestrationRunEndpoints(), pipelineEndpoints(),
 		sshEndpoints(),
@@ -25,15 +26,20 @@ func endpoints() map[string]endpoint {
 		rolloutEndpoints(), storedRequestEndpoints(), actionEndpoints(), siteEndpoints(), libraryEndpoints(),
 		documentEndpoints(), runEndpoints(), designEndpoints(),
 		hostEndpoints(), contextEndpoints(), instanceEndpoints(), changeEndpoints(), complianceEndpoints(),
-		applicationEndpoints(), fileEndpoints(), treeEndpoints(), parameterEndpoints(), userEndpoints(), enrollEndpoints(), clusterEndpoints(), eventEndpoints(), snapshotEndpoints(), previewEndpoints(), auditEndpoints(), quotaEndpoints(), documentationEndpoints(),
+		applicationEndpoints(), fileEndpoints(), treeEndpoints(), parameterEndpoints(), userEndpoints(), enrollEndpoints(),
+		clusterEndpoints(), eventEndpoints(), snapshotEndpoints(), previewEndpoints(), auditEndpoints(),
+		quotaEndpoints(), documentationEndpoints(),
 		bootEndpoints(), consoleEndpoints(), answerEndpoints(),
-		platformEndpoints(), imageEndpoints(), platformObjectEndpoints(), distributionEndpoints(), flavorEndpoints(), attachmentEndpoints(), linkEndpoints(), hostgroupEndpoints(), roleEndpoints(), orchestrationEndpoints(), orchestrationHandlerEndpoints(),
+		platformEndpoints(), imageEndpoints(), platformObjectEndpoints(), distributionEndpoints(), flavorEndpoints(),
+		attachmentEndpoints(), linkEndpoints(), hostgroupEndpoints(), roleEndpoints(),
+		orchestrationEndpoints(), orchestrationHandlerEndpoints(),
 		definitionEndpoints(), webhookEndpoints(), transferEndpoints(), jobEndpoints(), agentEndpoints(), driftEndpoints(),
 	} {
 		maps.Copy(all, some)
 	}
 	warnOfUnappliedTypes(all)
-	for _, t := range model.Types() { // a rename is an update with another name; their paths differ only in the final slash
+	// A rename is an update with another name; their paths differ only in the final slash.
+	for _, t := range model.Types() {
 		all[t.Route+".rename"] = all[t.Route+".update"]
 	}
 	allowInSites(all)
@@ -43,8 +49,11 @@ func endpoints() map[string]endpoint {
 // show returns which settings the caller asked for and may see. Secret settings need a right.
 func (c *call) show(role auth.Role) lookup.Show {
 	s := lookup.Show{
-		SecretOnly: c.flag("secret_only", false), NoSecret: c.flag("no_secret", false),
-		Obfuscate: c.maskSecrets || c.flag("obfuscate", false), Key: "", Clear: &c.showsSecret,
+		SecretOnly: c.flag("secret_only", false),
+		NoSecret:   c.flag("no_secret", false),
+		Obfuscate:  c.maskSecrets || c.flag("obfuscate", false),
+		Key:        "",
+		Clear:      &c.showsSecret,
 	}
 	if !role.May(auth.ReadSecret) {
 		s.NoSecret = true
@@ -71,16 +80,28 @@ func notNil(texts []string) []string {
 func organizationEndpoints() map[string]endpoint {
 	return map[string]endpoint{
 		"organizations.list": reading(auth.SeeName, marksSecrets, listOrganizations),
-		"organizations.create": {need: auth.SeeName, site: true, body: objectBody, secrets: marksSecrets, creates: true, write: withBody(func(c *call, tx *state.Tx, _ scope, doc model.Organization) (any, error) {
-			row, err := orchestrate.CreateOrganization(tx, doc, c.caller.user.ID, c.flag("populate", false))
-			if err != nil {
-				return nil, err
-			}
-			return document.Organization(tx, row, c.show(auth.Admin)), nil
-		})},
-		"organizations.show": {need: auth.SeeName, secrets: marksSecrets, whileSuspended: true, read: func(c *call, r state.Reader, at scope) (any, error) {
-			return c.organization(r, at.org), nil
-		}},
+		"organizations.create": {
+			need:    auth.SeeName,
+			site:    true,
+			body:    objectBody,
+			secrets: marksSecrets,
+			creates: true,
+			write: withBody(func(c *call, tx *state.Tx, _ scope, doc model.Organization) (any, error) {
+				row, err := orchestrate.CreateOrganization(tx, doc, c.caller.user.ID, c.flag("populate", false))
+				if err != nil {
+					return nil, err
+				}
+				return document.Organization(tx, row, c.show(auth.Admin)), nil
+			}),
+		},
+		"organizations.show": {
+			need:           auth.SeeName,
+			secrets:        marksSecrets,
+			whileSuspended: true,
+			read: func(c *call, r state.Reader, at scope) (any, error) {
+				return c.organization(r, at.org), nil
+			},
+		},
 		"organizations.update": changing(auth.Manage, marksSecrets, func(c *call, tx *state.Tx, at scope) (any, error) {
 			doc, err := model.Decode[struct {
 				Name *string `json:"name"`
@@ -90,7 +111,8 @@ func organizationEndpoints() map[string]endpoint {
 			}
 			// Who may choose a name can find out which names are taken.
 			if doc.Name != nil && *doc.Name != at.org.Name && !c.caller.admin() {
-				return nil, model.Errorf(model.Forbidden, "name: only an administrator of the site gives an organization another name")
+				return nil, model.Errorf(model.Forbidden,
+					"name: only an administrator of the site gives an organization another name")
 			}
 			row, err := orchestrate.UpdateOrganization(tx, at.org.ID, c.body)
 			if err != nil {
@@ -98,18 +120,26 @@ func organizationEndpoints() map[string]endpoint {
 			}
 			return c.organization(tx, row), nil
 		}),
-		"organizations.delete": {need: auth.Manage, secrets: noSecrets, siteLog: true, whileSuspended: true, markDeleted: markOrganizationDeleted, write: func(_ *call, tx *state.Tx, at scope) (any, error) {
-			return nil, orchestrate.DeleteOrganization(tx, at.org.ID)
-		}},
+		"organizations.delete": {
+			need:           auth.Manage,
+			secrets:        noSecrets,
+			siteLog:        true,
+			whileSuspended: true,
+			markDeleted:    markOrganizationDeleted,
+			write: func(_ *call, tx *state.Tx, at scope) (any, error) {
+				return nil, orchestrate.DeleteOrganization(tx, at.org.ID)
+			},
+		},
 		"access.set": acting(auth.Manage, holdsSecrets, func(_ *call, tx *state.Tx, at scope) (any, error) {
 			return orchestrate.ResetAccess(tx, at.org.ID)
 		}),
 		"organizations.key.show": reading(auth.Manage, noSecrets, func(_ *call, r state.Reader, at scope) (any, error) {
 			return orchestrate.SealKeyOf(r, at.org.ID)
 		}),
-		"organizations.sealing-key.show": reading(auth.SeeName, noSecrets, func(_ *call, r state.Reader, at scope) (any, error) {
-			return orchestrate.SealingKeyOf(r, at.org.ID)
-		}),
+		"organizations.sealing-key.show": reading(auth.SeeName, noSecrets,
+			func(_ *call, r state.Reader, at scope) (any, error) {
+				return orchestrate.SealingKeyOf(r, at.org.ID)
+			}),
 		"organizations.key.rotate": acting(auth.Manage, noSecrets, func(c *call, tx *state.Tx, at scope) (any, error) {
 			if c.flag("agents", false) {
 				if err := agents.RotateAgentKeys(tx, at.org.ID); err != nil {
@@ -121,14 +151,19 @@ func organizationEndpoints() map[string]endpoint {
 	}
 }
 
-// organization returns the document of an organization as the caller may see it. Without the right, it has no hidden environments,
-// secret settings or access keys. Callers with rights only further down see little more than the name, and so do all
-// while it is suspended.
+// organization returns the document of an organization as the caller may see it. Without the right, it has no hidden
+// environments, secret settings or access keys. Callers with rights only further down see little more than the name,
+// and so do all while it is suspended.
 func (c *call) organization(r state.Reader, row *model.OrganizationRow) model.Organization {
 	if row.Suspended != nil {
 		return model.Organization{
-			UUID: row.ID, Version: row.Version, Name: row.Name, Suspended: row.Suspended,
-			Environments: []string{}, Groups: model.GroupNames(), Settings: []model.Setting{},
+			UUID:         row.ID,
+			Version:      row.Version,
+			Name:         row.Name,
+			Suspended:    row.Suspended,
+			Environments: []string{},
+			Groups:       model.GroupNames(),
+			Settings:     []model.Setting{},
 		}
 	}
 	g := c.caller.grantsOf(r, row.ID)
@@ -173,10 +208,16 @@ func listOrganizations(c *call, r state.Reader, _ scope) (any, error) {
 
 func environmentEndpoints() map[string]endpoint {
 	all := objects[model.EnvironmentRow, model.Environment, *model.EnvironmentRow]{
-		read: auth.SeeName, change: auth.Operate, secrets: marksSecrets, doc: environmentDoc,
-		sees:   func(at scope, row *model.EnvironmentRow) bool { return at.grants.role(row.ID, "").May(auth.SeeName) },
-		create: created(orchestrate.CreateEnvironment), update: updated(orchestrate.UpdateEnvironment),
-		remove: orchestrate.DeleteEnvironment, copying: auth.ReadSecret, clone: orchestrate.CloneEnvironment,
+		read:    auth.SeeName,
+		change:  auth.Operate,
+		secrets: marksSecrets,
+		doc:     environmentDoc,
+		sees:    func(at scope, row *model.EnvironmentRow) bool { return at.grants.role(row.ID, "").May(auth.SeeName) },
+		create:  created(orchestrate.CreateEnvironment),
+		update:  updated(orchestrate.UpdateEnvironment),
+		remove:  orchestrate.DeleteEnvironment,
+		copying: auth.ReadSecret,
+		clone:   orchestrate.CloneEnvironment,
 	}.endpoints()
 	remove := all["environments.delete"]
 	clone := all["environments.clone"]

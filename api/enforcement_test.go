@@ -8,7 +8,10 @@ func TestDriftModesAreInheritedValidatedAndKept(t *testing.T) {
 	h := waveEnv + "/hosts/h01"
 	app := inAcme + "/applications/web"
 	effective := func(mode, from string) exchange {
-		return exchange{"GET", h + "/enforcement", "", 200, `packages/nginx","drift":"` + mode + `","driftAttempts":3,"driftWait":5,"from":"` + from}
+		return exchange{
+			"GET", h + "/enforcement", "", 200,
+			`packages/nginx","drift":"` + mode + `","driftAttempts":3,"driftWait":5,"from":"` + from,
+		}
 	}
 	w.play([]exchange{
 		{"PUT", inAcme, `{"driftAttempts": 3}`, 200, ""}, effective("report", "default"),

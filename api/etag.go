@@ -13,15 +13,15 @@ import (
 	"github.com/muster-hq/muster/fsm/state"
 )
 
-// tagOf returns the ETag of a response: the epoch and a digest of the body. A row's version would not do, since documents are made of
-// many rows and differ by caller.
+// tagOf returns the ETag of a response: the epoch and a digest of the body. A row's version would not do, since
+// documents are made of many rows and differ by caller.
 func tagOf(epoch uint64, r reply) string {
 	sum := sha256.Sum256(r.body)
 	return `"` + strconv.FormatUint(epoch, 10) + "-" + hex.EncodeToString(sum[:16]) + `"`
 }
 
-// tags returns the entity tags in a header. The ETag of a compressed response ends with its encoding, which is removed here. Muster's tags
-// have no comma.
+// tags returns the entity tags in a header. The ETag of a compressed response ends with its encoding, which is removed
+// here. Muster's tags have no comma.
 func tags(h http.Header, name string) []string {
 	list := strings.FieldsFunc(strings.Join(h.Values(name), ","), func(r rune) bool { return r == ',' || r == ' ' })
 	for i, tag := range list {
@@ -48,9 +48,9 @@ func (c *call) hasCurrent(response reply) bool {
 	return false
 }
 
-// checkConditions refuses a write if the object has changed since its sender read it (If-Match), or if there is one that must not
-// be (If-None-Match, mostly *). It compares with the response to a GET of the same path, with or without masked secrets (obfuscate) and
-// contents. The transaction reads it, so it still holds when the write is committed.
+// checkConditions refuses a write if the object has changed since its sender read it (If-Match), or if there is one
+// that must not be (If-None-Match, mostly *). It compares with the response to a GET of the same path, with or without
+// masked secrets (obfuscate) and contents. The transaction reads it, so it still holds when the write is committed.
 func (c *call) checkConditions(tx *state.Tx) error {
 	want := tags(c.req.Header, "If-Match")
 	unwanted := tags(c.req.Header, "If-None-Match")
@@ -63,7 +63,8 @@ func (c *call) checkConditions(tx *state.Tx) error {
 	route, params, _, ok := c.srv.matcher.Match(http.MethodGet, c.segs)
 	end := c.srv.endpoints[route.Name]
 	if !ok || end.read == nil {
-		return model.Errorf(model.Invalid, "this path cannot be read, so there is no version to compare with: leave out If-Match and If-None-Match")
+		return model.Errorf(model.Invalid,
+			"this path cannot be read, so there is no version to compare with: leave out If-Match and If-None-Match")
 	}
 	text := "it has changed since you read it"
 	queries := []url.Values{nil, {"obfuscate": {"true"}}}
@@ -93,7 +94,9 @@ func (c *call) checkConditions(tx *state.Tx) error {
 			return err
 		}
 		now := tagOf(tx.Epoch(), response)
-		if slices.ContainsFunc(unwanted, func(tag string) bool { return tag == "*" || strings.TrimPrefix(tag, "W/") == now }) {
+		if slices.ContainsFunc(unwanted, func(tag string) bool {
+			return tag == "*" || strings.TrimPrefix(tag, "W/") == now
+		}) {
 			return model.Errorf(model.Changed, "If-None-Match: it exists already: leave the header out to change or delete it")
 		}
 		epoch, _, _ := strings.Cut(now, "-")

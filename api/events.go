@@ -29,7 +29,8 @@ const (
 // allEvents is the number in a cursor after all events of its index.
 const allEvents = math.MaxUint32
 
-// eventCursor is a position between events. Events of one index are counted as the caller sees them, so that hidden events leave no gap.
+// eventCursor is a position between events. Events of one index are counted as the caller sees them, so that hidden
+// events leave no gap.
 type eventCursor struct {
 	epoch, index, seen uint64 // seen is the number of events of the index before the cursor, or allEvents
 }
@@ -50,7 +51,8 @@ func parseEventCursor(text string) (eventCursor, error) {
 	case len(n) == 3 && n[0] > 0 && n[2] <= allEvents:
 		return eventCursor{n[0], n[1], n[2]}, nil
 	}
-	return eventCursor{}, model.Errorf(model.Invalid, "after: give the cursor of an event or of a response, like 1700000000000-42-1, or now, not %q", text)
+	return eventCursor{}, model.Errorf(model.Invalid,
+		"after: give the cursor of an event or of a response, like 1700000000000-42-1, or now, not %q", text)
 }
 
 func eventEndpoints() map[string]endpoint {
@@ -104,7 +106,11 @@ func listEvents(c *call, view *state.View, _ scope) (any, error) {
 		}
 		if f.at.epoch == view.Epoch() && f.at.index > view.Index() { // the cursor comes from a node that is ahead
 			if view, err = view.Await(c.req.Context(), f.at.index); err != nil {
-				return nil, &model.Error{Code: model.Unavailable, Err: err, Messages: []string{"this node has not reached the cursor yet: try again"}}
+				return nil, &model.Error{
+					Code:     model.Unavailable,
+					Err:      err,
+					Messages: []string{"this node has not reached the cursor yet: try again"},
+				}
 			}
 		}
 	}
@@ -117,11 +123,12 @@ func listEvents(c *call, view *state.View, _ scope) (any, error) {
 // cursorGone returns the error for a cursor that cannot be continued, and says how to go on.
 func (f *eventReader) cursorGone(view *state.View, why string) error {
 	f.c.setStateHeaders(view.Epoch(), view.Index())
-	return model.Errorf(model.Gone, "after: %s: read what you need again, then follow events with after=%s", why, eventCursor{view.Epoch(), view.Index(), allEvents})
+	return model.Errorf(model.Gone, "after: %s: read what you need again, then follow events with after=%s",
+		why, eventCursor{view.Epoch(), view.Index(), allEvents})
 }
 
-// read returns the events that the caller may see, and moves the cursor after them. The same view is used to check credentials and
-// rights, and ws watches everything that was read.
+// read returns the events that the caller may see, and moves the cursor after them. The same view is used to check
+// credentials and rights, and ws watches everything that was read.
 func (f *eventReader) read(view *state.View, ws *state.WatchSet) ([]spec.Event, error) {
 	watched := view.Watched(ws)
 	if err := f.c.caller.checkStillValid(watched); err != nil {
@@ -136,7 +143,9 @@ func (f *eventReader) read(view *state.View, ws *state.WatchSet) ([]spec.Event, 
 	}
 	f.c.setStateHeaders(view.Epoch(), view.Index())
 	if f.at.epoch != view.Epoch() {
-		return nil, f.cursorGone(view, fmt.Sprintf("the cursor belongs to epoch %d, but the cluster was restored or recovered and is in epoch %d", f.at.epoch, view.Epoch()))
+		return nil, f.cursorGone(view,
+			fmt.Sprintf("the cursor belongs to epoch %d, but the cluster was restored or recovered and is in epoch %d",
+				f.at.epoch, view.Epoch()))
 	}
 	var match func(*state.Event) bool
 	if at.org != nil {
@@ -177,8 +186,15 @@ func (f *eventReader) number(view *state.View, found []state.Event, skip uint64,
 			continue
 		}
 		docs = append(docs, spec.Event{
-			Cursor: here.String(), Time: model.FormatTime(e.Time), Organization: orgName(view, e.Org), Kind: e.Kind, Object: e.Object, Actor: e.Actor,
-			Path: lookup.EventPath(view, e), Waiting: waitingOf(view, e), EventNote: model.ParseEventNote(e.Note),
+			Cursor:       here.String(),
+			Time:         model.FormatTime(e.Time),
+			Organization: orgName(view, e.Org),
+			Kind:         e.Kind,
+			Object:       e.Object,
+			Actor:        e.Actor,
+			Path:         lookup.EventPath(view, e),
+			Waiting:      waitingOf(view, e),
+			EventNote:    model.ParseEventNote(e.Note),
 		})
 	}
 	switch {
@@ -190,7 +206,8 @@ func (f *eventReader) number(view *state.View, found []state.Event, skip uint64,
 	return docs
 }
 
-// waitingOf returns why the object of an event waits at present, if it is an open change, or a host whose agent came or went.
+// waitingOf returns why the object of an event waits at present, if it is an open change, or a host whose agent came or
+// went.
 func waitingOf(r state.Reader, e *state.Event) string {
 	switch table, _, _ := strings.Cut(e.Kind, "."); table {
 	case (*model.Change)(nil).Table():
@@ -223,7 +240,8 @@ func (s scope) checkMayReadEvents() error {
 	}
 	for _, groups := range s.grants.groups {
 		if slices.Contains(groups, model.GroupNoAccess) {
-			return model.Errorf(model.Forbidden, "some of this organization is hidden from you, and its events concern all of it: ask an administrator of the organization")
+			return model.Errorf(model.Forbidden, "some of this organization is hidden from you, and its events concern all "+
+				"of it: ask an administrator of the organization")
 		}
 	}
 	return nil

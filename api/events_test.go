@@ -20,7 +20,8 @@ import (
 func (a answer) events(t *testing.T) spec.EventList {
 	t.Helper()
 	var l spec.EventList
-	if err := json.Unmarshal([]byte(a.body), &l); err != nil || a.status != 200 || l.Count != len(l.Items) || l.Cursor == "" {
+	if err := json.Unmarshal([]byte(a.body), &l); err != nil || a.status != 200 ||
+		l.Count != len(l.Items) || l.Cursor == "" {
 		t.Fatalf("%d %s: %v", a.status, a.body, err)
 	}
 	return l
@@ -40,7 +41,8 @@ func TestEventPages(t *testing.T) {
 	t.Parallel()
 	s := newSite(t).seed()
 	whole := s.do("GET", acmeEvents, "").events(t)
-	if !strings.Contains(kinds(whole.Items), "environment.created") || whole.Items[0].Organization != "acme" || whole.Items[0].Actor != "admin" {
+	if !strings.Contains(kinds(whole.Items), "environment.created") ||
+		whole.Items[0].Organization != "acme" || whole.Items[0].Actor != "admin" {
 		t.Fatalf("%+v", whole)
 	}
 	for _, limit := range []int{1, 2, 3} {
@@ -136,7 +138,8 @@ func TestEventsAreIsolated(t *testing.T) {
 		}
 	}
 	all := s.do("GET", "/events?limit=1000", "").events(t)
-	if got := kinds(all.Items); !strings.Contains(got, "user.created") || !strings.Contains(s.do("GET", "/events?limit=1000", "").body, `"rival"`) || rival == "" {
+	if got := kinds(all.Items); !strings.Contains(got, "user.created") ||
+		!strings.Contains(s.do("GET", "/events?limit=1000", "").body, `"rival"`) || rival == "" {
 		t.Errorf("an administrator sees %s", got)
 	}
 	// A user who may not see the whole organization does not see its events.
@@ -184,7 +187,9 @@ func TestExpiredEventCursors(t *testing.T) {
 }
 
 // sse reads a stream until stop returns true, and returns the events and the last id.
-func (s *site) sse(ctx context.Context, path, from string, stop func([]spec.Event) bool, headers ...string) (got []spec.Event, last string) {
+func (s *site) sse(
+	ctx context.Context, path, from string, stop func([]spec.Event) bool, headers ...string,
+) (got []spec.Event, last string) {
 	s.t.Helper()
 	req, err := http.NewRequestWithContext(ctx, "GET", s.url+path, nil)
 	if err != nil {
@@ -261,7 +266,11 @@ func TestEventStreamEnds(t *testing.T) {
 	ctx, cancel := context.WithTimeout(t.Context(), time.Minute)
 	defer cancel()
 	var key model.ApplicationKey
-	s.call(s.admin, client.Op{Name: "applicationkeys.create", Params: map[string]string{"org": "acme"}, Body: map[string]any{"name": "ci", "method": "TOKEN", "group": "readonly"}}, &key)
+	s.call(s.admin, client.Op{
+		Name:   "applicationkeys.create",
+		Params: map[string]string{"org": "acme"},
+		Body:   map[string]any{"name": "ci", "method": "TOKEN", "group": "readonly"},
+	}, &key)
 	once := false
 	never := func([]spec.Event) bool {
 		if !once {
@@ -270,10 +279,14 @@ func TestEventStreamEnds(t *testing.T) {
 		}
 		return false
 	}
-	if got, _ := s.sse(ctx, acmeEvents, "", never, "Authorization", "", spec.HeaderAppKey, key.Token); ctx.Err() != nil || (kinds(got) != "" && strings.Contains(kinds(got), "applicationkey.deleted")) {
+	if got, _ := s.sse(ctx, acmeEvents, "", never, "Authorization", "", spec.HeaderAppKey, key.Token); ctx.Err() != nil ||
+		(kinds(got) != "" && strings.Contains(kinds(got), "applicationkey.deleted")) {
 		t.Errorf("after the key was revoked: %v, %v", got, ctx.Err())
 	}
-	s.sse(ctx, acmeEvents, "", func([]spec.Event) bool { end(); return false })
+	s.sse(ctx, acmeEvents, "", func([]spec.Event) bool {
+		end()
+		return false
+	})
 	if ctx.Err() != nil {
 		t.Error("the stream did not end with the server")
 	}

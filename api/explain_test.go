@@ -11,16 +11,20 @@ func TestExplain(t *testing.T) {
 	ctx := web1 + "/applications/web/settings/"
 	s.play([]exchange{
 		{"POST", web1 + "/applications/", `{"application": "web"}`, 201, ""},
-		{"GET", ctx + "port/explain", "", 200, `"value":"80","from":"organizations/acme/applications/web/parameters/Listen port"`},
+		{"GET", ctx + "port/explain", "", 200,
+			`"value":"80","from":"organizations/acme/applications/web/parameters/Listen port"`},
 		{"POST", inAcme + "/settings/", `{"key": "port", "value": "81"}`, 201, ""},
-		{"GET", ctx + "port/explain", "", 200, `"from":"organizations/acme/settings/port","kind":"simple","value":"81","final":false,"counts":true`},
+		{"GET", ctx + "port/explain", "", 200,
+			`"from":"organizations/acme/settings/port","kind":"simple","value":"81","final":false,"counts":true`},
 		{"GET", web1 + "/settings/port/explain", "", 200, `"value":"81"`},
 		{"GET", ctx + "nothing/explain", "", 404, `setting \"nothing\" is neither set nor declared here`},
 		{"POST", inAcme + "/settings/", `{"key": "big", "value": 9007199254740993}`, 201, `"value":9007199254740993`},
 		{"GET", inAcme + "/settings/big/explain", "", 200, `"value":9007199254740993`},
 		{"POST", inAcme + "/settings/", `{"key": "a", "link": "organizations/acme/settings/b"}`, 201, ""},
-		{"POST", inAcme + "/settings/", `{"key": "b", "link": "organizations/acme/settings/a"}`, 400, `organizations/acme/settings/b -\u003e organizations/acme/settings/a -\u003e organizations/acme/settings/b`},
-		{"POST", inAcme + "/settings/", `{"key": "port2", "value": [1], "schema": {"type": "string"}}`, 400, "it is a list, and a string is required"},
+		{"POST", inAcme + "/settings/", `{"key": "b", "link": "organizations/acme/settings/a"}`, 400,
+			`organizations/acme/settings/b -\u003e organizations/acme/settings/a -\u003e organizations/acme/settings/b`},
+		{"POST", inAcme + "/settings/", `{"key": "port2", "value": [1], "schema": {"type": "string"}}`,
+			400, "it is a list, and a string is required"},
 	})
 	s.user("eve", "readonly", "acme")
 	a := s.raw("GET", ctx+"tls_key/explain", "", "Authorization", basicAuth("eve", "eve-password"))

@@ -60,7 +60,10 @@ func faultySite(t *testing.T) (*site, *faultyStore) {
 func TestClusterErrors(t *testing.T) {
 	t.Parallel()
 	s, f := faultySite(t)
-	hang := func(ctx context.Context) error { <-ctx.Done(); return ctx.Err() }
+	hang := func(ctx context.Context) error {
+		<-ctx.Done()
+		return ctx.Err()
+	}
 	panics := func(context.Context) error { panic("a secret in a panic") }
 	broken := func(context.Context) error { return errors.New("disk at /secret/path") }
 	lost := func(context.Context) error { return model.Errorf(model.Unknown, "the leader was lost") }
@@ -98,7 +101,8 @@ func TestClusterErrors(t *testing.T) {
 	}
 	f.view.Store(&hang)
 	f.update.Store(nil)
-	if a := s.raw("GET", "/organizations/?consistency=stale", ""); a.status != 200 || a.header.Get(spec.HeaderIndex) == "" || a.header.Get(spec.HeaderEpoch) != "1" {
+	if a := s.raw("GET", "/organizations/?consistency=stale", ""); a.status != 200 ||
+		a.header.Get(spec.HeaderIndex) == "" || a.header.Get(spec.HeaderEpoch) != "1" {
 		t.Errorf("a stale read without a leader: %d %v", a.status, a.header)
 	}
 }
@@ -108,12 +112,17 @@ func TestRemovedSenderDoesNotWrite(t *testing.T) {
 	t.Parallel()
 	s := newSite(t).seed()
 	ben := s.user("ben", "users", "acme")
-	op := client.Op{Name: "environments.update", Params: map[string]string{"org": "acme", "env": "Dev"}, Body: map[string]any{"description": "by ben"}}
+	op := client.Op{
+		Name:   "environments.update",
+		Params: map[string]string{"org": "acme", "env": "Dev"},
+		Body:   map[string]any{"description": "by ben"},
+	}
 	s.call(ben, op, nil)
 	var once atomic.Bool
 	s.db.BeforeCommit(func(c *state.Commit) {
 		if c.Actor == "ben" && once.CompareAndSwap(false, true) {
-			if err := s.admin.Call(context.Background(), client.Op{Name: "users.delete", Params: map[string]string{"name": "ben"}}, nil); err != nil {
+			if err := s.admin.Call(context.Background(),
+				client.Op{Name: "users.delete", Params: map[string]string{"name": "ben"}}, nil); err != nil {
 				t.Errorf("delete: %v", err)
 			}
 		}
@@ -143,7 +152,8 @@ func TestAnswerIsOfTheCommittedAttempt(t *testing.T) {
 		}
 	})
 	var answered, kept model.Environment
-	s.call(s.admin, client.Op{Name: "environments.update", Params: env, Body: map[string]any{"description": "second"}}, &answered)
+	s.call(s.admin, client.Op{Name: "environments.update", Params: env, Body: map[string]any{"description": "second"}},
+		&answered)
 	s.call(s.admin, client.Op{Name: "environments.show", Params: env}, &kept)
 	if answered.Version != kept.Version || kept.Description != "second" || kept.Version != 3 {
 		t.Errorf("answered version %d, kept %d %q", answered.Version, kept.Version, kept.Description)
@@ -157,8 +167,13 @@ func TestBulkWritesOfOtherKeysDoNotConflict(t *testing.T) {
 	ben := s.user("ben", "users", "acme")
 	tries := 0
 	write := func(c *client.Client, key string) {
-		op := client.Op{Name: "settings.bulk", Level: "environment", Params: map[string]string{"org": "acme", "env": "Dev"},
-			Query: map[string][]string{"no_delete": {"true"}}, Body: map[string]any{"newOrUpdatedSettings": []any{map[string]any{"key": key, "value": 1}}}}
+		op := client.Op{
+			Name:   "settings.bulk",
+			Level:  "environment",
+			Params: map[string]string{"org": "acme", "env": "Dev"},
+			Query:  map[string][]string{"no_delete": {"true"}},
+			Body:   map[string]any{"newOrUpdatedSettings": []any{map[string]any{"key": key, "value": 1}}},
+		}
 		s.call(c, op, nil)
 	}
 	write(ben, "mine") // caches his password
@@ -233,7 +248,11 @@ func TestHealth(t *testing.T) {
 type cluster struct{ asked []string }
 
 func (c *cluster) Status(context.Context) (spec.ClusterStatus, error) {
-	return spec.ClusterStatus{Node: "n1", Leader: "n1", Members: []spec.ClusterMember{{Name: "n1", State: "leader", Voter: true}}}, nil
+	return spec.ClusterStatus{
+		Node:    "n1",
+		Leader:  "n1",
+		Members: []spec.ClusterMember{{Name: "n1", State: "leader", Voter: true}},
+	}, nil
 }
 
 func (c *cluster) Token(_ context.Context, d time.Duration, uses int) (spec.JoinToken, error) {
@@ -295,9 +314,20 @@ func TestClusterIsForAdministrators(t *testing.T) {
 	c := &cluster{}
 	s := newSite(t, func(cfg *api.Config) { cfg.Cluster = c }).seed()
 	eve := s.user("eve", "admin", "acme")
-	for _, op := range []client.Op{{Name: "cluster.show"}, {Name: "cluster.token", Body: map[string]any{}}, {Name: "cluster.leave"}, {Name: "cluster.remove", Params: map[string]string{"name": "n2"}},
-		{Name: "cluster.tokens.list"}, {Name: "cluster.tokens.delete", Params: map[string]string{"id": "abc"}}, {Name: "cluster.transfer", Body: map[string]any{}}, {Name: "cluster.rotate"}, {Name: "cluster.key.rotate"},
-		{Name: "cluster.time.reset"}, {Name: "cluster.join", Body: map[string]any{"address": "a", "token": "t"}}} {
+	for _, op := range []client.Op{
+		{Name: "cluster.show"},
+		{Name: "cluster.token", Body: map[string]any{}},
+		{Name: "cluster.leave"},
+		{Name: "cluster.remove", Params: map[string]string{"name": "n2"}},
+		{Name: "cluster.tokens.list"},
+		{Name: "cluster.tokens.delete", Params: map[string]string{"id": "abc"}},
+
+		{Name: "cluster.transfer", Body: map[string]any{}},
+		{Name: "cluster.rotate"},
+		{Name: "cluster.key.rotate"},
+		{Name: "cluster.time.reset"},
+		{Name: "cluster.join", Body: map[string]any{"address": "a", "token": "t"}},
+	} {
 		if err := eve.Call(t.Context(), op, nil); model.CodeOf(err) != model.Forbidden {
 			t.Errorf("%s by an organization's administrator: %v", op.Name, err)
 		}
@@ -306,7 +336,8 @@ func TestClusterIsForAdministrators(t *testing.T) {
 	s.call(s.admin, client.Op{Name: "cluster.show"}, &status)
 	s.call(s.admin, client.Op{Name: "cluster.token", Body: map[string]any{"expires": "5m"}}, nil)
 	s.call(s.admin, client.Op{Name: "cluster.token", Body: map[string]any{"uses": 0}}, nil)
-	if err := s.admin.Call(t.Context(), client.Op{Name: "cluster.token", Body: map[string]any{"uses": -1}}, nil); model.CodeOf(err) != model.Invalid {
+	if err := s.admin.Call(t.Context(), client.Op{Name: "cluster.token", Body: map[string]any{"uses": -1}},
+		nil); model.CodeOf(err) != model.Invalid {
 		t.Errorf("a token with -1 uses: %v", err)
 	}
 	s.call(s.admin, client.Op{Name: "cluster.tokens.list"}, nil)
@@ -317,9 +348,13 @@ func TestClusterIsForAdministrators(t *testing.T) {
 	s.call(s.admin, client.Op{Name: "cluster.key.rotate", Query: url.Values{"ca": {"true"}}}, nil)
 	s.call(s.admin, client.Op{Name: "cluster.time.reset"}, nil)
 	s.call(s.admin, client.Op{Name: "cluster.leave"}, nil)
-	s.call(s.admin, client.Op{Name: "cluster.remove", Params: map[string]string{"name": "n2"}, Query: url.Values{"force": {"true"}}}, nil)
-	err := s.admin.Call(t.Context(), client.Op{Name: "cluster.join", Body: map[string]any{"address": "a:1", "token": "t"}}, nil)
-	if model.CodeOf(err) != model.Conflict || status.Leader != "n1" || strings.Join(c.asked, "; ") != "token 5m0s 1; token 1h0m0s 0; revoke abc; transfer n2; rotate; rotate key; rotate CA; reset time; leave false; remove n2 true; join a:1 t" {
+	s.call(s.admin,
+		client.Op{Name: "cluster.remove", Params: map[string]string{"name": "n2"}, Query: url.Values{"force": {"true"}}}, nil)
+	err := s.admin.Call(t.Context(),
+		client.Op{Name: "cluster.join", Body: map[string]any{"address": "a:1", "token": "t"}}, nil)
+	if model.CodeOf(err) != model.Conflict || status.Leader != "n1" ||
+		strings.Join(c.asked, "; ") != "token 5m0s 1; token 1h0m0s 0; revoke abc; transfer n2; rotate; rotate key; "+
+			"rotate CA; reset time; leave false; remove n2 true; join a:1 t" {
 		t.Errorf("status %+v, asked %q, join: %v", status, c.asked, err)
 	}
 }
@@ -364,7 +399,8 @@ func TestSlowClientIsLimited(t *testing.T) {
 func TestHeadersAreLimited(t *testing.T) {
 	t.Parallel()
 	s := newSite(t)
-	if a := s.raw("GET", "/organizations/", "", "X-Filler", strings.Repeat("x", 100<<10)); a.status != http.StatusRequestHeaderFieldsTooLarge {
+	if a := s.raw("GET", "/organizations/", "", "X-Filler",
+		strings.Repeat("x", 100<<10)); a.status != http.StatusRequestHeaderFieldsTooLarge {
 		t.Errorf("a header of 100 KiB: %d", a.status)
 	}
 }

@@ -37,7 +37,8 @@ type turns struct {
 // LimitNames returns the values of Answered.Limit.
 func LimitNames() []string {
 	return []string{
-		"renderings", "transfers", "webhookRuns", "requests", "views", "watches", "platformCalls", "links", "requestBytes", "accountWrites", "logins",
+		"renderings", "transfers", "webhookRuns", "requests", "views", "watches", "platformCalls", "links",
+		"requestBytes", "accountWrites", "logins",
 		"requestsPerSecond", "bytesPerSecond",
 	}
 }
@@ -93,7 +94,8 @@ func (c *call) begin() error {
 	return c.take(c.srv.shares.requests, c.caller.party(), "requests with these credentials")
 }
 
-// take waits for a turn of a party at something shared, and keeps it until the response is sent. what describes the request in the error.
+// take waits for a turn of a party at something shared, and keeps it until the response is sent. what describes the
+// request in the error.
 func (c *call) take(of turns, party, what string) error {
 	release, err := c.turn(c.req.Context(), of, party, what)
 	if err == nil {
@@ -118,7 +120,8 @@ func acquire(ctx context.Context, of turns, party, what string) (release func(),
 
 // tooMany returns the error for a request that gets no turn.
 func tooMany(limit, what string) error {
-	e := model.Errorf(model.Unavailable, "too many %s run at the same time; nothing was done: wait for the responses to some of them, and try again after the time in Retry-After", what)
+	e := model.Errorf(model.Unavailable, "too many %s run at the same time; nothing was done: "+
+		"wait for the responses to some of them, and try again after the time in Retry-After", what)
 	e.RetryAfter = time.Second
 	return limitReached(limit, e)
 }
@@ -129,8 +132,8 @@ func isTooMany(err error) bool {
 	return ok && e.status == http.StatusTooManyRequests
 }
 
-// chargeAccount counts a write outside of organizations, which no quota covers. Each route has its own rate, and sessions have another than
-// the password, so a stolen session cannot keep the owner from ending it.
+// chargeAccount counts a write outside of organizations, which no quota covers. Each route has its own rate, and
+// sessions have another than the password, so a stolen session cannot keep the owner from ending it.
 func (c *call) chargeAccount() error {
 	if c.rated || c.caller.user == nil || c.caller.admin() {
 		return nil
@@ -140,7 +143,8 @@ func (c *call) chargeAccount() error {
 	if c.rated {
 		return nil
 	}
-	e := model.Errorf(model.Unavailable, "this account has sent this request too often; nothing was done: try again after the time in Retry-After")
+	e := model.Errorf(model.Unavailable,
+		"this account has sent this request too often; nothing was done: try again after the time in Retry-After")
 	e.RetryAfter = wait
 	return limitReached("accountWrites", e)
 }
@@ -151,7 +155,8 @@ const (
 	largeAnswer  = 1 << 20  // above which a response needs a turn
 )
 
-// party returns whose shares the request uses: those of its organization, or else of its caller, or else of its address.
+// party returns whose shares the request uses: those of its organization, or else of its caller, or else of its
+// address.
 func (c *call) party() string {
 	if c.charged != "" {
 		return c.charged
@@ -170,8 +175,8 @@ func (c *call) sender() string {
 // errorDelay is how long an error waits if its sender causes too many.
 const errorDelay = time.Second
 
-// delayError waits before an error is sent, if its sender causes too many. A refusal is cheap, but hundreds of clients that repeat their
-// requests at once would still take all processors.
+// delayError waits before an error is sent, if its sender causes too many. A refusal is cheap, but hundreds of clients
+// that repeat their requests at once would still take all processors.
 func (c *call) delayError() {
 	if c.srv.shares.errors.Take(c.sender(), 1) == 0 {
 		return
@@ -196,7 +201,8 @@ func (c *call) holdContent() error {
 	return err
 }
 
-// holdBytes counts bytes that stay in memory until the response is sent. It does not wait, since they are there already.
+// holdBytes counts bytes that stay in memory until the response is sent. It does not wait, since they are there
+// already.
 func (c *call) holdBytes(n int) error {
 	path := []string{c.party()}
 	if c.charged == "" { // addresses are plentiful, so all that is outside of organizations has the share of one
@@ -210,7 +216,8 @@ func (c *call) holdBytes(n int) error {
 	return nil
 }
 
-// holdResponse waits until a response may be sent, if it is large: its reader may be slow. The response to a change is never refused.
+// holdResponse waits until a response may be sent, if it is large: its reader may be slow. The response to a change is
+// never refused.
 func (c *call) holdResponse(size int) error {
 	if size <= smallContent {
 		return nil
@@ -225,15 +232,16 @@ func (c *call) holdResponse(size int) error {
 	return err
 }
 
-// admit waits until the request may compute something expensive for an organization. The turn lasts until endComputation, which is
-// called before anything else is waited for.
+// admit waits until the request may compute something expensive for an organization. The turn lasts until
+// endComputation, which is called before anything else is waited for.
 func (c *call) admit(orgID string) error { return c.admitWithin(c.req.Context(), orgID) }
 
 func (c *call) admitWithin(ctx context.Context, orgID string) (err error) {
 	c.mu.Lock()
 	defer c.mu.Unlock()
 	if c.computing == nil {
-		c.computing, err = acquire(ctx, c.srv.shares.renderings, orgID, "requests of this organization that render templates or read many objects")
+		c.computing, err = acquire(ctx, c.srv.shares.renderings, orgID,
+			"requests of this organization that render templates or read many objects")
 		c.computed = time.Now()
 	}
 	return err
@@ -242,8 +250,8 @@ func (c *call) admitWithin(ctx context.Context, orgID string) (err error) {
 // shortComputation is how long a computation may take without a pause after it.
 const shortComputation = 50 * time.Millisecond
 
-// endComputation lets the next request compute. After a long computation the organization pauses for as long as it took, so that one which
-// always computes leaves half of a processor to others.
+// endComputation lets the next request compute. After a long computation the organization pauses for as long as it
+// took, so that one which always computes leaves half of a processor to others.
 func (c *call) endComputation() {
 	c.mu.Lock()
 	defer c.mu.Unlock()

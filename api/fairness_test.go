@@ -21,7 +21,14 @@ func (s *site) limited(change func(l *limits.Limits)) *site {
 	s.t.Helper()
 	l := limits.Default()
 	change(&l)
-	a, err := api.New(api.Config{Store: s.db, Hasher: cheapHasher(), Log: newLog(), EnrollToken: enrollToken, Hooks: hangingHooks{}, Limits: l})
+	a, err := api.New(api.Config{
+		Store:       s.db,
+		Hasher:      cheapHasher(),
+		Log:         newLog(),
+		EnrollToken: enrollToken,
+		Hooks:       hangingHooks{},
+		Limits:      l,
+	})
 	if err != nil {
 		s.t.Fatal(err)
 	}
@@ -38,7 +45,9 @@ type hangingHooks struct{}
 
 func (hangingHooks) Check(*model.Webhook) error { return nil }
 
-func (hangingHooks) Run(ctx context.Context, _ *model.Webhook, _ string) (model.WebhookResult, []model.DeliveryRecord, error) {
+func (hangingHooks) Run(
+	ctx context.Context, _ *model.Webhook, _ string,
+) (model.WebhookResult, []model.DeliveryRecord, error) {
 	<-ctx.Done()
 	return model.WebhookResult{}, nil, ctx.Err()
 }
@@ -46,32 +55,44 @@ func (hangingHooks) Run(ctx context.Context, _ *model.Webhook, _ string) (model.
 // busy checks the response to a request for which there is no turn.
 func busy(t *testing.T, name string, a answer) {
 	t.Helper()
-	if a.status != http.StatusTooManyRequests || a.header.Get("Retry-After") == "" || !strings.Contains(a.body, "try again") {
+	if a.status != http.StatusTooManyRequests || a.header.Get("Retry-After") == "" ||
+		!strings.Contains(a.body, "try again") {
 		t.Errorf("%s: %d %s, Retry-After %q", name, a.status, a.body, a.header.Get("Retry-After"))
 	}
 }
 
 const webHost = "/organizations/acme/environments/Dev/hosts/web1"
 
-// TestExpensiveRequestsNeedATurn sends requests to a node that lets none compute anything expensive, and checks that others succeed.
+// TestExpensiveRequestsNeedATurn sends requests to a node that lets none compute anything expensive, and checks that
+// others succeed.
 func TestExpensiveRequestsNeedATurn(t *testing.T) {
 	t.Parallel()
 	s := newSite(t).seed()
-	s.call(s.admin, client.Op{Name: "host.applications.create", Params: host(), Body: map[string]any{"application": "web"}}, nil)
-	s.call(s.admin, client.Op{Name: "settings.create", Level: "organization", Params: map[string]string{"org": "acme"}, Body: map[string]any{"key": "port", "value": "81"}}, nil)
+	s.call(s.admin,
+		client.Op{Name: "host.applications.create", Params: host(), Body: map[string]any{"application": "web"}}, nil)
+	s.call(s.admin, client.Op{
+		Name:   "settings.create",
+		Level:  "organization",
+		Params: map[string]string{"org": "acme"},
+		Body:   map[string]any{"key": "port", "value": "81"},
+	}, nil)
 	full := s.limited(func(l *limits.Limits) {
 		l.Renderings = 0
 		l.RequestsWaiting = 0
 	})
 	for name, c := range map[string]struct{ method, path, body string }{
-		"a preview":                       {"POST", webHost + "/_preview", `{"template": "x"}`},
-		"a rendered file":                 {"GET", webHost + "/applications/web/files/site.conf", ""},
-		"an explanation":                  {"GET", webHost + "/settings/port/explain", ""},
-		"the impact of a setting":         {"GET", "/organizations/acme/settings/port/impact", ""},
-		"the tree of settings":            {"GET", "/organizations/acme/tree/settings/", ""},
-		"a dry run":                       {"PUT", "/organizations/acme?dry_run=true", `{"description": "x"}`},
-		"a change that renders files":     {"PUT", "/organizations/acme/settings/port", `{"value": "82"}`},
-		"a check of an uploaded template": {"PUT", "/organizations/acme/applications/web/files/site.conf", `{"template": {"delimiter": {"start": "<<", "end": ">>"}}}`},
+		"a preview":                   {"POST", webHost + "/_preview", `{"template": "x"}`},
+		"a rendered file":             {"GET", webHost + "/applications/web/files/site.conf", ""},
+		"an explanation":              {"GET", webHost + "/settings/port/explain", ""},
+		"the impact of a setting":     {"GET", "/organizations/acme/settings/port/impact", ""},
+		"the tree of settings":        {"GET", "/organizations/acme/tree/settings/", ""},
+		"a dry run":                   {"PUT", "/organizations/acme?dry_run=true", `{"description": "x"}`},
+		"a change that renders files": {"PUT", "/organizations/acme/settings/port", `{"value": "82"}`},
+		"a check of an uploaded template": {
+			"PUT",
+			"/organizations/acme/applications/web/files/site.conf",
+			`{"template": {"delimiter": {"start": "<<", "end": ">>"}}}`,
+		},
 	} {
 		busy(t, name, full.raw(c.method, c.path, c.body))
 	}
@@ -85,12 +106,17 @@ func TestExpensiveRequestsNeedATurn(t *testing.T) {
 	}
 }
 
-// TestRequestsOfOneCallerAreBounded holds as many requests as a caller may, and checks that the next is refused and that others are served.
+// TestRequestsOfOneCallerAreBounded holds as many requests as a caller may, and checks that the next is refused and
+// that others are served.
 func TestRequestsOfOneCallerAreBounded(t *testing.T) {
 	t.Parallel()
 	s := newSite(t).seed()
 	s.user("other", "readonly", "acme")
-	s.call(s.admin, client.Op{Name: "webhooks.create", Params: map[string]string{"org": "acme"}, Body: map[string]any{"name": "slow", "serverName": "example.org"}}, nil)
+	s.call(s.admin, client.Op{
+		Name:   "webhooks.create",
+		Params: map[string]string{"org": "acme"},
+		Body:   map[string]any{"name": "slow", "serverName": "example.org"},
+	}, nil)
 	few := s.limited(func(l *limits.Limits) {
 		l.Requests = 20
 		l.Watches = 1
@@ -124,7 +150,10 @@ func TestRequestsOfOneCallerAreBounded(t *testing.T) {
 	until := func(name string, ask func() answer) {
 		t.Helper()
 		var a answer
-		poll.Until(t, name+" to be refused", func() bool { a = ask(); return a.status == http.StatusTooManyRequests })
+		poll.Until(t, name+" to be refused", func() bool {
+			a = ask()
+			return a.status == http.StatusTooManyRequests
+		})
 		busy(t, name, a)
 	}
 	held("GET", "/organizations/acme/events/", "Accept", "text/event-stream")
@@ -147,13 +176,14 @@ func TestRequestsOfOneCallerAreBounded(t *testing.T) {
 	for range 20 {
 		held("PUT", "/organizations/acme/webhooks/slow/_run")
 	}
-	if err := few.as("other", "other-password").Call(t.Context(), client.Op{Name: "organizations.show", Params: map[string]string{"org": "acme"}}, nil); err != nil {
+	if err := few.as("other", "other-password").Call(t.Context(),
+		client.Op{Name: "organizations.show", Params: map[string]string{"org": "acme"}}, nil); err != nil {
 		t.Errorf("another caller: %v", err)
 	}
 }
 
-// TestWrongPasswordsAtOnceAreRefused checks the responses to many guesses at the same time, and that somebody who logged in before can still
-// log in.
+// TestWrongPasswordsAtOnceAreRefused checks the responses to many guesses at the same time, and that somebody who
+// logged in before can still log in.
 func TestWrongPasswordsAtOnceAreRefused(t *testing.T) {
 	t.Parallel()
 	s := newSite(t, atFullCost).remembered()

@@ -11,8 +11,8 @@ import (
 	"github.com/muster-hq/muster/api/spec"
 )
 
-// TestFieldsOfEveryWrite replaces each field of each body with a value of another type. The server refuses it with a reason that
-// does not quote the body, or accepts it, but never fails.
+// TestFieldsOfEveryWrite replaces each field of each body with a value of another type. The server refuses it with a
+// reason that does not quote the body, or accepts it, but never fails.
 func TestFieldsOfEveryWrite(t *testing.T) {
 	longSequence(t)
 	newHostileSite(t).tryFields(t)
@@ -98,10 +98,13 @@ func mutated(doc map[string]any, above string) []mutant {
 			return m
 		}
 		values := map[string]any{
-			"null": nil, "a list": []any{}, "an object": map[string]any{}, "a string": "x", "no text": "", "a number": 7, "a large integer": json.Number("9007199254740993"),
-			"a huge integer": json.Number("-123456789012345678901234567890"), "a fraction": 0.5, "true": true, "a list of null": []any{nil}, "a list of lists": []any{[]any{}},
-			"a list of strings": []any{"x", "x"}, "a list of objects": []any{map[string]any{}, map[string]any{}}, "an object of null": map[string]any{"name": nil, "": nil},
-			"NUL": "a\x00b", "a long text": strings.Repeat("y", 70_000), "a climbing text": "../../etc/passwd",
+			"null": nil, "a list": []any{}, "an object": map[string]any{}, "a string": "x", "no text": "",
+			"a number": 7, "a large integer": json.Number("9007199254740993"),
+			"a huge integer": json.Number("-123456789012345678901234567890"), "a fraction": 0.5, "true": true,
+			"a list of null": []any{nil}, "a list of lists": []any{[]any{}},
+			"a list of strings": []any{"x", "x"}, "a list of objects": []any{map[string]any{}, map[string]any{}},
+			"an object of null": map[string]any{"name": nil, "": nil},
+			"NUL":               "a\x00b", "a long text": strings.Repeat("y", 70_000), "a climbing text": "../../etc/passwd",
 		}
 		for _, what := range slices.Sorted(maps.Keys(values)) {
 			out = append(out, mutant{with(values[what]), above + key + ": " + what})

@@ -76,8 +76,14 @@ func listFleet(c *call, r state.Reader, at scope) (any, error) {
 		return nil, err
 	}
 	response := spec.HostList{
-		Count: len(hosts), Items: make([]model.HostSummary, len(hosts)), Cursor: c.nextCursor(r, next), Total: len(selection.Hosts),
-		All: selection.All, BareWords: selection.BareWords, Facets: facets, Warnings: selection.Warnings,
+		Count:     len(hosts),
+		Items:     make([]model.HostSummary, len(hosts)),
+		Cursor:    c.nextCursor(r, next),
+		Total:     len(selection.Hosts),
+		All:       selection.All,
+		BareWords: selection.BareWords,
+		Facets:    facets,
+		Warnings:  selection.Warnings,
 	}
 	for i, h := range hosts {
 		response.Items[i] = h.Summary
@@ -116,10 +122,12 @@ func listHostCounts(c *call, r state.Reader, at scope) (any, error) {
 	since, err := model.ParseTime("since", text)
 	if age, ageErr := time.ParseDuration(text); ageErr == nil && age >= 0 {
 		since = r.Now().Add(-age)
-	} else if days, daysErr := strconv.ParseUint(strings.TrimSuffix(text, "d"), 10, 16); daysErr == nil && strings.HasSuffix(text, "d") {
+	} else if days, daysErr := strconv.ParseUint(strings.TrimSuffix(text, "d"), 10, 16); daysErr == nil &&
+		strings.HasSuffix(text, "d") {
 		since = r.Now().AddDate(0, 0, -int(days))
 	} else if err != nil {
-		return nil, model.Errorf(model.Invalid, "since: give an age like 24h or 7d, or a time like 2026-03-01T12:00:00Z, not %.40q", text)
+		return nil, model.Errorf(model.Invalid,
+			"since: give an age like 24h or 7d, or a time like 2026-03-01T12:00:00Z, not %.40q", text)
 	}
 	return unpagedList(c.fleet(r, at).History(since, c.fleetAccess(r, at))), nil
 }

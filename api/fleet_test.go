@@ -103,16 +103,19 @@ func TestFleetRoutesPassTheirParameters(t *testing.T) {
 	first := f.hosts("limit=3&sort=-address")
 	second := f.hosts("limit=3&sort=-address&cursor=" + first.Cursor)
 	last := f.hosts("offset=8&sort=-address")
-	if got := string(lastDigits(slices.Concat(first.Items, second.Items, last.Items))); got != "98765410" || last.Cursor != "" {
+	if got := string(lastDigits(slices.Concat(first.Items, second.Items, last.Items))); got != "98765410" ||
+		last.Cursor != "" {
 		t.Errorf("the pages have the hosts %s, and end with the cursor %q", got, last.Cursor)
 	}
 	list := f.hosts("q=app:web+env:prod&group=state")
-	if list.Total != 4 || list.All != 10 || len(list.Facets["environment"]) != 2 || len(list.Groups) != 2 || list.BareWords || !f.hosts("q=fra").BareWords {
+	if list.Total != 4 || list.All != 10 || len(list.Facets["environment"]) != 2 || len(list.Groups) != 2 ||
+		list.BareWords || !f.hosts("q=fra").BareWords {
 		t.Errorf("the list is %+v", list)
 	}
 	f.play([]exchange{
 		{"GET", inProd + "/hosts/?q=app:web", "", 200, `"count":4`},
-		{"GET", inAcme + "/_search?q=WEB&limit=1", "", 200, `{"type":"application","name":"web","path":"/organizations/acme/applications/web"}`},
+		{"GET", inAcme + "/_search?q=WEB&limit=1", "", 200,
+			`{"type":"application","name":"web","path":"/organizations/acme/applications/web"}`},
 		{"GET", inAcme + "/hosts/_suggest?q=web+-env:prod,s", "", 200, `[{"value":"-env:prod,staging","count":2}]`},
 		{"GET", inAcme + "/drift/?group=host", "", 200, `"host":"web-00001.ams"`},
 		{"GET", inAcme + "/drift/?resource=other", "", 200, `"errors":0`},
@@ -125,7 +128,10 @@ func TestFleetRoutesPassTheirParameters(t *testing.T) {
 		{"PUT", inProd, `{"name": "live"}`, 200, ""},
 		{"GET", inAcme + "/hosts/", "", 200, `rule \"a\"`},
 	})
-	for _, path := range []string{"hosts/?sort=x", "hosts/?group=x", "hosts/?offset=-1", "hosts/?limit=0", "hosts/?cursor=x", "drift/?group=x", "drift/?sort=x", "hosts/_history?since=x"} {
+	for _, path := range []string{
+		"hosts/?sort=x", "hosts/?group=x", "hosts/?offset=-1", "hosts/?limit=0", "hosts/?cursor=x", "drift/?group=x",
+		"drift/?sort=x", "hosts/_history?since=x",
+	} {
 		f.play([]exchange{{"GET", inAcme + "/" + path, "", 400, ""}})
 	}
 }
@@ -133,8 +139,10 @@ func TestFleetRoutesPassTheirParameters(t *testing.T) {
 func TestFleetRevealsNothingHidden(t *testing.T) {
 	t.Parallel()
 	f := newSeededFleet(t, 10)
-	f.write("POST", inAcme+"/applications/web/parameters/", `{"name": "Key", "key": "tls_key", "value": "s3cret", "schema": {"type": "string", "secret": true}}`)
-	f.write("POST", inAcme+"/settings/", `{"key": "token", "value": "s3cret", "schema": {"type": "string", "secret": true}}`)
+	f.write("POST", inAcme+"/applications/web/parameters/",
+		`{"name": "Key", "key": "tls_key", "value": "s3cret", "schema": {"type": "string", "secret": true}}`)
+	f.write("POST", inAcme+"/settings/",
+		`{"key": "token", "value": "s3cret", "schema": {"type": "string", "secret": true}}`)
 	f.write("POST", inAcme+"/settings/", `{"key": "port", "value": 4711}`)
 	f.write("POST", inStaging+"/settings/", `{"key": "linked", "link": "organizations/acme/settings/token", "value": "x"}`)
 	f.write("PUT", seededPath(0), `{"labels": {"merger": "yes"}}`)
@@ -145,10 +153,18 @@ func TestFleetRevealsNothingHidden(t *testing.T) {
 	f.join("bert", model.GroupNoAccess, "acme/prod")
 	outsider.expect(map[string]string{"setting.port:4711": "", "app:db": "!no application", "role:x": "!may not read"})
 	for _, caller := range []seededFleet{outsider, blocked} {
-		caller.expect(map[string]string{"*": "49", "env:prod": "!no environment", "document.env:s3*": "", `{document.env contains "s"}`: "", "setting.token:s*": "!no setting"})
+		caller.expect(map[string]string{
+			"*":                           "49",
+			"env:prod":                    "!no environment",
+			"document.env:s3*":            "",
+			`{document.env contains "s"}`: "",
+			"setting.token:s*":            "!no setting",
+		})
 		for _, path := range []string{
-			"hosts/?q=env:staging&group=label", "hosts/?q=env:pro", "hosts/?q=label.mergr:x", "hosts/?group=document.env", "hosts/?group=setting.linked", "drift/",
-			"_search?q=o", "_search?q=00", "hosts/_suggest?q=env:", "hosts/_suggest?q=label.", "hosts/_suggest?q=setting.", "hosts/_suggest?q=setting.linked:", "hosts/_history",
+			"hosts/?q=env:staging&group=label", "hosts/?q=env:pro", "hosts/?q=label.mergr:x", "hosts/?group=document.env",
+			"hosts/?group=setting.linked", "drift/",
+			"_search?q=o", "_search?q=00", "hosts/_suggest?q=env:", "hosts/_suggest?q=label.", "hosts/_suggest?q=setting.",
+			"hosts/_suggest?q=setting.linked:", "hosts/_history",
 			"hosts/_prometheus", "hosts/_ansible",
 		} {
 			body := f.raw("GET", inAcme+"/"+path, "", caller.headers...).body
@@ -159,7 +175,8 @@ func TestFleetRevealsNothingHidden(t *testing.T) {
 			}
 		}
 	}
-	if a := f.raw("POST", inAcme+"/roles/", `{"name": "r", "q": "document.env:s*", "labels": {"hit": "yes"}}`, blocked.headers...); a.status != 403 {
+	if a := f.raw("POST", inAcme+"/roles/", `{"name": "r", "q": "document.env:s*", "labels": {"hit": "yes"}}`,
+		blocked.headers...); a.status != 403 {
 		t.Errorf("a rule by somebody without secrets: %d %s", a.status, a.body)
 	}
 }
@@ -175,8 +192,10 @@ func TestFleetEventsNameTheirObjects(t *testing.T) {
 	f.write("PUT", seededPath(0)+"/applications/web/services/nginx/_restart", "")
 	f.read(inAcme+"/events?after="+events.Cursor, &events)
 	for kind, path := range map[string]string{
-		"host.created": inProd + "/hosts/a%20b", "setting.deleted": inProd + "/hosts/a%20b/settings/port", "change.created": seededPath(0) + "/changes/1",
-		"drift.deleted": seededPath(1) + "/compliance/applications/web/files/site.conf",
+		"host.created":    inProd + "/hosts/a%20b",
+		"setting.deleted": inProd + "/hosts/a%20b/settings/port",
+		"change.created":  seededPath(0) + "/changes/1",
+		"drift.deleted":   seededPath(1) + "/compliance/applications/web/files/site.conf",
 	} {
 		if !slices.ContainsFunc(events.Items, func(e spec.Event) bool { return e.Kind == kind && e.Path == path }) {
 			t.Errorf("no %s at %s among %+v", kind, path, events.Items)

@@ -8,8 +8,8 @@ import (
 	"github.com/muster-hq/muster/api/spec"
 )
 
-// FuzzRoutes sends a body and a query to every route as administrator, with names of existing objects or any other. Writes are
-// dry runs, so that all requests see the same state. The server must answer, with a reason if it refuses.
+// FuzzRoutes sends a body and a query to every route as administrator, with names of existing objects or any other.
+// Writes are dry runs, so that all requests see the same state. The server must answer, with a reason if it refuses.
 func FuzzRoutes(f *testing.F) {
 	w := newHostileSite(f)
 	routes := []spec.Route{}
@@ -37,7 +37,8 @@ func FuzzRoutes(f *testing.F) {
 			f.Add(uint16(i), "limit=1&cursor=x&index=1-1&wait=1ms", "a%2Fb", "", "", "")
 		}
 	}
-	f.Add(uint16(1), "secret_only=True", "x", `{"name":"x","settings":[{"key":"k","value":{"a":[1e400]},"link":"organizations/acme/settings/k"}]}`, "gzip", "")
+	f.Add(uint16(1), "secret_only=True", "x",
+		`{"name":"x","settings":[{"key":"k","value":{"a":[1e400]},"link":"organizations/acme/settings/k"}]}`, "gzip", "")
 	f.Fuzz(func(t *testing.T, n uint16, query, name, body, kind, from string) {
 		r := routes[int(n)%len(routes)]
 		s := *w.site

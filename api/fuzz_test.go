@@ -17,14 +17,21 @@ import (
 
 // bodies returns valid and invalid bodies.
 func bodies() []string {
-	list := []string{`{}`, `[]`, `{"a":{"b":[1,2]}}`, `{"a":1,"a":2}`, `{"a":1}x`, `{"a`, "\xff", `null`, ``, ` {"a":"\ud800"} `,
-		`{"a":[{"b":1,"b":2}]}`, `{"a":{"b":1,"b":2}}`, `[{"a":1},{"a":1}]`, `{"a":1,"\u0061":2}`, `{"a":"\n\"\\\/"}`, `{"a":"\x"}`, `{"a":"\`, `{"a":"\"`,
-		`{"a":"\u12"}`, `{"a":"ä<>&` + "\x7f" + `"}`, "{\"a\":\"\x00\"}", "{\"a\":\"\n\"}", `{"a":1e999}`, `{"a":1e5}`, `{"a":0.5}`, `{"a":-0.0}`, `{"a":01}`, `{"a":-}`,
-		`{"a":1.}`, `{"a":.5}`, `{"a":+1}`, `{"a":1,}`, `[1,]`, `[,1]`, `[1 2]`, `{"a":nul}`, `{"a":null}`, `{"a":truefalse}`, `{"a" 1}`, `{"a":}`, `{"a":1 "b":2}`, `{a:1}`,
+	list := []string{
+		`{}`, `[]`, `{"a":{"b":[1,2]}}`, `{"a":1,"a":2}`, `{"a":1}x`, `{"a`, "\xff", `null`, ``, ` {"a":"\ud800"} `,
+		`{"a":[{"b":1,"b":2}]}`, `{"a":{"b":1,"b":2}}`, `[{"a":1},{"a":1}]`, `{"a":1,"\u0061":2}`,
+		`{"a":"\n\"\\\/"}`, `{"a":"\x"}`, `{"a":"\`, `{"a":"\"`,
+		`{"a":"\u12"}`, `{"a":"ä<>&` + "\x7f" + `"}`, "{\"a\":\"\x00\"}", "{\"a\":\"\n\"}", `{"a":1e999}`,
+		`{"a":1e5}`, `{"a":0.5}`, `{"a":-0.0}`, `{"a":01}`, `{"a":-}`,
+		`{"a":1.}`, `{"a":.5}`, `{"a":+1}`, `{"a":1,}`, `[1,]`, `[,1]`, `[1 2]`, `{"a":nul}`, `{"a":null}`,
+		`{"a":truefalse}`, `{"a" 1}`, `{"a":}`, `{"a":1 "b":2}`, `{a:1}`,
 		"\ufeff{}", "{}\n\t\r ", "{}\v", `{} {}`, `[[[]]]`, `{"a":[}`, `{"a":{]`, `[`, `{`, `{"a":[1`, `[1]]`,
-		`{"a":0.` + strings.Repeat("0", 400) + `1}`, `{"a":` + strings.Repeat("9", 400) + `}`, `{"a":` + strings.Repeat("9", 300) + `}`,
-		strings.Repeat(`{"a":`, 70) + `1` + strings.Repeat(`}`, 70), strings.Repeat(`[`, 64) + strings.Repeat(`]`, 64), strings.Repeat(`[`, 65) + strings.Repeat(`]`, 65),
-		strings.Repeat(`[`, 31) + strings.Repeat(`]`, 31), strings.Repeat(`[`, 40) + strings.Repeat(`]`, 40)}
+		`{"a":0.` + strings.Repeat("0", 400) + `1}`, `{"a":` + strings.Repeat("9", 400) + `}`,
+		`{"a":` + strings.Repeat("9", 300) + `}`,
+		strings.Repeat(`{"a":`, 70) + `1` + strings.Repeat(`}`, 70), strings.Repeat(`[`, 64) + strings.Repeat(`]`, 64),
+		strings.Repeat(`[`, 65) + strings.Repeat(`]`, 65),
+		strings.Repeat(`[`, 31) + strings.Repeat(`]`, 31), strings.Repeat(`[`, 40) + strings.Repeat(`]`, 40),
+	}
 	for _, n := range []int{16, 17} {
 		var keys []string
 		for i := range n {
@@ -76,7 +83,8 @@ func FuzzReadUpload(f *testing.F) {
 	f.Fuzz(func(t *testing.T, form, content []byte) {
 		r := httptest.NewRequest("POST", "/", bytes.NewReader(form))
 		r.Header.Set("Content-Type", "multipart/form-data; boundary=B")
-		if _, err := readUpload(r, 1000); err != nil && model.CodeOf(err) != model.Invalid && model.CodeOf(err) != model.TooLarge {
+		if _, err := readUpload(r, 1000); err != nil && model.CodeOf(err) != model.Invalid &&
+			model.CodeOf(err) != model.TooLarge {
 			t.Fatalf("error %v", err)
 		}
 		var b bytes.Buffer
@@ -105,7 +113,10 @@ func FuzzReadUpload(f *testing.F) {
 
 // A URL is a route with names in UTF-8, or an error for the sender.
 func FuzzFind(f *testing.F) {
-	for _, s := range []string{"/api/organizations/a", "/api//x", "/api/organizations/%2e%2e/environments/%00", "/apix", "/api/organizations/%ff", "/api/flavors?a=%zz", "*"} {
+	for _, s := range []string{
+		"/api/organizations/a", "/api//x", "/api/organizations/%2e%2e/environments/%00", "/apix",
+		"/api/organizations/%ff", "/api/flavors?a=%zz", "*",
+	} {
 		f.Add("GET", s)
 	}
 	s := &Server{cfg: Config{Root: "/api"}, matcher: spec.NewMatcher(spec.Routes())}
@@ -114,7 +125,11 @@ func FuzzFind(f *testing.F) {
 		if err != nil {
 			t.Skip()
 		}
-		c := &call{srv: s, request: request{req: &http.Request{Method: method, URL: u}}, outcome: outcome{header: http.Header{}}}
+		c := &call{
+			srv:     s,
+			request: request{req: &http.Request{Method: method, URL: u}},
+			outcome: outcome{header: http.Header{}},
+		}
 		if err := c.find(); err != nil {
 			if code := model.CodeOf(err); code != model.Invalid && code != model.NotFound {
 				t.Fatalf("error %v", err)

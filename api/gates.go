@@ -47,31 +47,35 @@ type heldError struct {
 func (e *heldError) Error() string { return e.refusal.Error() }
 func (e *heldError) Unwrap() error { return e.refusal }
 
-// validateGateParameters returns Invalid if at or emergency cannot have their effect. Ignoring at would run the request now.
+// validateGateParameters returns Invalid if at or emergency cannot have their effect. Ignoring at would run the request
+// now.
 func (c *call) validateGateParameters() error {
 	for _, name := range []string{spec.ParamAt, spec.ParamEmergency} {
 		given := c.query[name]
 		switch {
 		case len(given) == 0 || !c.route.Built() || !c.endpoint.changes(c.req.Method):
 		case c.endpoint.write == nil || c.params["org"] == "":
-			return model.Errorf(model.Invalid, "%s: only writes within an organization take this parameter; nothing was done", name)
+			return model.Errorf(model.Invalid, "%s: only writes within an organization take this parameter; nothing was done",
+				name)
 		case len(given) > 1:
 			return model.Errorf(model.Invalid, "%s is given %d times: give it once; nothing was done", name, len(given))
 		case name == spec.ParamAt && (c.endpoint.secrets == holdsSecrets || c.endpoint.decides):
 			return model.Errorf(model.Invalid, "at: this request cannot run later; nothing was done")
 		case name == spec.ParamEmergency && !isOneLine(given[0], maxEmergency):
-			return model.Errorf(model.Invalid, "emergency: give the reason in one line of at most %d bytes; nothing was done", maxEmergency)
+			return model.Errorf(model.Invalid, "emergency: give the reason in one line of at most %d bytes; nothing was done",
+				maxEmergency)
 		}
 	}
 	return nil
 }
 
 func isOneLine(text string, most int) bool {
-	return strings.TrimSpace(text) != "" && len(text) <= most && utf8.ValidString(text) && !strings.ContainsFunc(text, unicode.IsControl)
+	return strings.TrimSpace(text) != "" && len(text) <= most && utf8.ValidString(text) &&
+		!strings.ContainsFunc(text, unicode.IsControl)
 }
 
-// checkGates decides from what a transaction has written whether it may be committed now. It is the last step of every write.
-// Errors: *heldError, Forbidden, Invalid, and Conflict for a stored request.
+// checkGates decides from what a transaction has written whether it may be committed now. It is the last step of every
+// write. Errors: *heldError, Forbidden, Invalid, and Conflict for a stored request.
 func (c *call) checkGates(tx *state.Tx, at scope) error {
 	if at.org == nil || c.partOfSite {
 		return nil
@@ -80,7 +84,12 @@ func (c *call) checkGates(tx *state.Tx, at scope) error {
 	if stored != nil && stored.OrgID != at.org.ID {
 		return gate.ErrOutdated()
 	}
-	req := gate.Request{OrgID: at.org.ID, Actor: c.caller.jobActor(), Approved: stored != nil && stored.Approver != "", Emergency: c.query.Get(spec.ParamEmergency)}
+	req := gate.Request{
+		OrgID:     at.org.ID,
+		Actor:     c.caller.jobActor(),
+		Approved:  stored != nil && stored.Approver != "",
+		Emergency: c.query.Get(spec.ParamEmergency),
+	}
 	v, err := gate.Examine(tx, req)
 	if err := cmp.Or(err, c.checkGateRights(tx, at, v)); err != nil {
 		return err
@@ -131,19 +140,22 @@ func (c *call) noteClearance(req gate.Request, v gate.Verdict) {
 	}
 }
 
-// checkGateRights returns Forbidden unless the caller administers the environments whose gates a write changes or passes in an emergency.
+// checkGateRights returns Forbidden unless the caller administers the environments whose gates a write changes or
+// passes in an emergency.
 func (c *call) checkGateRights(tx *state.Tx, at scope, v gate.Verdict) error {
 	for _, e := range state.Changed[model.EnvironmentRow](tx) {
 		var old model.Gates
 		if e.Old != nil {
 			old = e.Old.Gates
 		}
-		if e.New != nil && !c.endpoint.copies && e.New.Gates.String() != old.String() && !at.grants.role(e.New.ID, "").May(auth.Manage) {
+		if e.New != nil && !c.endpoint.copies && e.New.Gates.String() != old.String() &&
+			!at.grants.role(e.New.ID, "").May(auth.Manage) {
 			return model.Errorf(model.Forbidden, "only an administrator of environment %q may change its gates", e.New.Name)
 		}
 	}
 	if c.query.Has(spec.ParamEmergency) && !at.mayInAll(v.Gated, auth.Manage) {
-		return model.Errorf(model.Forbidden, "only an administrator may pass the gates of an environment in an emergency: leave that out, and ask for approval")
+		return model.Errorf(model.Forbidden,
+			"only an administrator may pass the gates of an environment in an emergency: leave that out, and ask for approval")
 	}
 	return nil
 }
@@ -189,11 +201,23 @@ func (c *call) hold(tx *state.Tx, at scope, v gate.Verdict, later time.Time) err
 	for _, name := range []string{spec.ParamAt, spec.ParamPlan, "wait"} {
 		query.Del(name)
 	}
-	row := model.StoredRequestRow{OrgID: at.org.ID, Actor: c.caller.jobActor(), Description: c.describeWrite(at), At: later}
-	row.Write = model.StoredWrite{Method: c.req.Method, Path: c.segs, Query: query.Encode(), IfMatch: c.req.Header.Get("If-Match"), Plan: c.query.Get(spec.ParamPlan)}
+	row := model.StoredRequestRow{
+		OrgID:       at.org.ID,
+		Actor:       c.caller.jobActor(),
+		Description: c.describeWrite(at),
+		At:          later,
+	}
+	row.Write = model.StoredWrite{
+		Method:  c.req.Method,
+		Path:    c.segs,
+		Query:   query.Encode(),
+		IfMatch: c.req.Header.Get("If-Match"),
+		Plan:    c.query.Get(spec.ParamPlan),
+	}
 	if at.env != nil {
 		row.EnvID = at.env.ID
-	} else if c.rollout != nil && c.rollout.Action != nil && len(v.Gated) > 0 { // its path needs no right in the organization
+	} else if c.rollout != nil && c.rollout.Action != nil && len(v.Gated) > 0 {
+		// Its path needs no right in the organization.
 		row.EnvID = v.Gated[0]
 	}
 	if at.host != nil {
@@ -203,14 +227,17 @@ func (c *call) hold(tx *state.Tx, at scope, v gate.Verdict, later time.Time) err
 	if row.Write.Binding, err = gate.Binding(tx); err != nil {
 		return err
 	}
-	refusal := model.Errorf(model.Conflict, "nothing was done: %s. Make this write with muster or the web interface, which store it until it may run, "+
-		"or send the header Prefer: %s", strings.Join(v.Reasons, "; "), spec.PreferAsync)
+	refusal := model.Errorf(model.Conflict,
+		"nothing was done: %s. Make this write with muster or the web interface, which store it until it may run, "+
+			"or send the header Prefer: %s", strings.Join(v.Reasons, "; "), spec.PreferAsync)
 	return &heldError{refusal, v, row, at}
 }
 
 // storeHeld stores a write that must wait, if the caller can tell that from a success.
 func (c *call) storeHeld(held *heldError, key *idempotencyKey) (response reply, err error) {
-	wanted := slices.ContainsFunc(c.req.Header.Values("Prefer"), func(v string) bool { return strings.Contains(v, spec.PreferAsync) })
+	wanted := slices.ContainsFunc(c.req.Header.Values("Prefer"), func(v string) bool {
+		return strings.Contains(v, spec.PreferAsync)
+	})
 	if !wanted || c.gates.stored != nil {
 		return reply{}, held
 	}
@@ -253,8 +280,8 @@ func (c *call) storeOnce(tx *state.Tx, held *heldError) (reply, error) {
 	return response, cmp.Or(err, c.audit(tx, held.at, reply{}))
 }
 
-// declareNewPlan makes the gates count the hosts for which a write that lets ro go on accepts another plan. An earlier approval does not
-// cover that. c.rollout is ro after the write.
+// declareNewPlan makes the gates count the hosts for which a write that lets ro go on accepts another plan. An earlier
+// approval does not cover that. c.rollout is ro after the write.
 func (c *call) declareNewPlan(tx *state.Tx, ro *model.RolloutRow) error {
 	accepts := ro.Plan != "" && c.rollout.Halt == "" && (tx.IsDryRun() || c.query.Has(spec.ParamPlan))
 	if !accepts || len(orchestrate.GatesOf(tx, ro.OrgID)) == 0 {
@@ -298,7 +325,8 @@ func (c *call) ownKeys(tx *state.Tx) error {
 	return nil
 }
 
-// noteEditor records the caller in the jobs, orchestrations and pipelines that a write edits, since they may run in the name of others.
+// noteEditor records the caller in the jobs, orchestrations and pipelines that a write edits, since they may run in the
+// name of others.
 func (c *call) noteEditor(tx *state.Tx) (err error) {
 	person := gate.Person(tx.Before(), c.caller.jobActor())
 	for _, e := range state.Changed[model.OrchestrationRow](tx) {
@@ -316,7 +344,8 @@ func (c *call) noteEditor(tx *state.Tx) (err error) {
 		}
 	}
 	for _, e := range state.Changed[model.JobRow](tx) {
-		if e.New != nil && (e.Old == nil || !bytes.Equal(model.ToJSON(e.Old.Document), model.ToJSON(e.New.Document))) { // a run writes the row, too
+		// A run writes the row, too.
+		if e.New != nil && (e.Old == nil || !bytes.Equal(model.ToJSON(e.Old.Document), model.ToJSON(e.New.Document))) {
 			row := *e.New
 			row.Editor = person
 			err = cmp.Or(err, state.Put(tx, &row))

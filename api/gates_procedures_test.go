@@ -36,7 +36,8 @@ func TestRetryOfAnEmergencyWaitsForTheWindow(t *testing.T) {
 	g.expect(urgent, "succeeded", hostCounts{Succeeded: 1})
 }
 
-// newLabeledSite returns a site that needs approval, with the orchestration tier. It runs the program that a label of the host names.
+// newLabeledSite returns a site that needs approval, with the orchestration tier. It runs the program that a label of
+// the host names.
 func newLabeledSite(t *testing.T) gatedSite {
 	g := newGatedSite(t, 1, `{"approvalAbove": 0}`)
 	g.write("PUT", waveEnv+"/hosts/h00", `{"labels": {"tool": "uptime"}}`)
@@ -60,7 +61,8 @@ func TestApprovedPipelineStopsForAnEdit(t *testing.T) {
 	for tool, want := range map[string]model.RolloutState{"uptime": model.RolloutRunning, "halt": model.RolloutStopped} {
 		t.Run(tool, func(t *testing.T) {
 			g := newLabeledSite(t)
-			g.write("POST", inAcme+"/pipelines/", `{"name": "ship", "stages": [{"name": "all", "steps": [{"name": "tier", "orchestration": "tier"}]}]}`)
+			g.write("POST", inAcme+"/pipelines/",
+				`{"name": "ship", "stages": [{"name": "all", "steps": [{"name": "tier", "orchestration": "tier"}]}]}`)
 			request := g.store("ann", "PUT", inAcme+"/pipelines/ship/_run", "", "must approve")
 			g.ask("bob", "GET", request, "", 200, `"command":"probe"`)
 			g.ask("bob", "PUT", request+"/_approve", "", 200, `"state":"done"`)
@@ -87,13 +89,16 @@ const shipping = `{"name": "ship", "stages": [{"name": "all", "steps": [{"name":
 
 func TestLastEditorCannotApproveTheJobOfAnother(t *testing.T) {
 	for path, edit := range map[string]string{
-		"orchestrations/reload": `{"query": "name:h00"}`, "pipelines/ship": strings.Replace(shipping, "one", "two", 1), "jobs/j": `{"cron": "*/2 * * * *"}`,
+		"orchestrations/reload": `{"query": "name:h00"}`,
+		"pipelines/ship":        strings.Replace(shipping, "one", "two", 1),
+		"jobs/j":                `{"cron": "*/2 * * * *"}`,
 	} {
 		t.Run(path, func(t *testing.T) {
 			g := newGatedSite(t, 2, `{"approvalAbove": 0}`)
 			g.ask("bob", "POST", orchestrations, reloading, 201, "")
 			g.ask("bob", "POST", pipelines, shipping, 201, "")
-			g.ask("bob", "POST", inAcme+"/jobs/", `{"name": "j", "enabled": true, "cron": "* * * * *", "action": "RUN_PIPELINE", "input": "organizations/acme/pipelines/ship"}`, 201, "")
+			g.ask("bob", "POST", inAcme+"/jobs/",
+				`{"name": "j", "enabled": true, "cron": "* * * * *", "action": "RUN_PIPELINE", "input": "organizations/acme/pipelines/ship"}`, 201, "")
 			job := state.List[model.JobRow](g.db.Local(), model.ObjectsOf(g.Org))[0]
 			due := func() string {
 				g.Advance(2 * time.Minute)
@@ -131,7 +136,8 @@ func TestApprovedTriggerStopsForAnEdit(t *testing.T) {
 			g.ask("ann", "PUT", waveEnv+"/hosts/h00", `{"labels": {"tool": "`+tool+`"}}`, 200, "")
 			g.Settle()
 			g.ask("ann", "GET", orchestrations+"tier/contexts/", "", 200, `"state":"`+string(want)+`"`)
-			if begun := len(state.List[model.ExecutionRow](g.db.Local(), model.OpenExecutions)) > 0; begun != (want == model.RolloutRunning) {
+			if begun := len(state.List[model.ExecutionRow](g.db.Local(), model.OpenExecutions)) >
+				0; begun != (want == model.RolloutRunning) {
 				t.Errorf("the command has begun: %t", begun)
 			}
 		})
@@ -140,7 +146,8 @@ func TestApprovedTriggerStopsForAnEdit(t *testing.T) {
 
 func TestRetryOfAnApprovedRunKeepsItsCommands(t *testing.T) {
 	g := newLabeledSite(t)
-	g.write("PUT", orchestrations+"tier", `{"applicationsOperations": [{"application": "web", "handler": "reload"}, {"action": "command", "argv": ["env", "${_host.labels.tool}"]}]}`)
+	g.write("PUT", orchestrations+"tier",
+		`{"applicationsOperations": [{"application": "web", "handler": "reload"}, {"action": "command", "argv": ["env", "${_host.labels.tool}"]}]}`)
 	approved := func(path, body string) answer {
 		return g.ask("bob", "PUT", g.store("ann", "PUT", path, body, "must approve")+"/_approve", "", 200, `"state":"done"`)
 	}
@@ -161,13 +168,17 @@ func TestRetryOfAnApprovedRunKeepsItsCommands(t *testing.T) {
 
 func TestRequestToContinueAPipelineNamesItsRemainingSteps(t *testing.T) {
 	g := newGatedSite(t, 1, `{}`)
-	g.write("POST", inAcme+"/orchestrations/", `{"name": "tier", "query": "app:web", "applicationsOperations": [{"action": "command", "argv": ["env"]}]}`)
-	g.write("POST", inAcme+"/pipelines/", `{"name": "ship", "stages": [{"name": "all", "steps": [{"name": "first", "orchestration": "tier"}]}]}`)
+	g.write("POST", inAcme+"/orchestrations/",
+		`{"name": "tier", "query": "app:web", "applicationsOperations": [{"action": "command", "argv": ["env"]}]}`)
+	g.write("POST", inAcme+"/pipelines/",
+		`{"name": "ship", "stages": [{"name": "all", "steps": [{"name": "first", "orchestration": "tier"}]}]}`)
 	g.ask("ann", "PUT", inAcme+"/pipelines/ship/_run", "", 200, "")
-	run := inAcme + "/pipelines/ship/contexts/" + state.List[model.PipelineRunRow](g.db.Local(), model.ObjectsOf(g.Org))[0].ID
+	run := inAcme + "/pipelines/ship/contexts/" +
+		state.List[model.PipelineRunRow](g.db.Local(), model.ObjectsOf(g.Org))[0].ID
 	g.ask("ann", "PUT", run+"/_pause", "", 200, "")
 	g.write("PUT", waveEnv, `{"gates": {"approvalAbove": 0}}`)
-	g.ask("bob", "GET", g.store("ann", "PUT", run+"/_resume", "", "must approve"), "", 200, "of pipeline ship with all/first (tier)")
+	g.ask("bob", "GET", g.store("ann", "PUT", run+"/_resume", "", "must approve"), "",
+		200, "of pipeline ship with all/first (tier)")
 }
 
 func TestPausedRolloutsCannotBeReleasedTogether(t *testing.T) {

@@ -54,9 +54,12 @@ func (p *probe) note(tx *state.Tx) bool {
 	p.mu.Lock()
 	defer p.mu.Unlock()
 	for _, c := range tx.Changes() {
-		work := c.Table == "machinework" && c.New != nil && !strings.Contains(string(c.New), `"do":"create"`) && !strings.Contains(string(c.New), `"do":"attach"`)
-		queued := c.Old == nil && slices.Contains([]string{"change", "deferredplan", "execution", "rollout", "rollouthost"}, c.Table)
-		retried := c.Table == "rollout" && c.Old != nil && !strings.Contains(string(c.Old), `"attempt"`) && strings.Contains(string(c.New), `"attempt"`)
+		work := c.Table == "machinework" && c.New != nil && !strings.Contains(string(c.New), `"do":"create"`) &&
+			!strings.Contains(string(c.New), `"do":"attach"`)
+		queued := c.Old == nil &&
+			slices.Contains([]string{"change", "deferredplan", "execution", "rollout", "rollouthost"}, c.Table)
+		retried := c.Table == "rollout" && c.Old != nil && !strings.Contains(string(c.Old), `"attempt"`) &&
+			strings.Contains(string(c.New), `"attempt"`)
 		if p.on && (work || queued || retried || (c.Table == (*model.InstanceRow)(nil).Table() && c.New == nil)) {
 			p.reached = append(p.reached, c.Table)
 		}
@@ -74,20 +77,24 @@ func (p *probe) take(on bool) (tables []string) {
 	return tables
 }
 
-// notProbed has the writes in organizations whose samples fail. Most are refused while a machine uses their object, write nothing that
-// a machine gets, or have a test of their own.
+// notProbed has the writes in organizations whose samples fail. Most are refused while a machine uses their object,
+// write nothing that a machine gets, or have a test of their own.
 func notProbed() []string {
 	return []string{
-		"organizations.delete", "environments.delete", "platforms.delete", "distributions.delete", "applications.delete", "host.distribution.delete",
+		"organizations.delete", "environments.delete", "platforms.delete", "distributions.delete",
+		"applications.delete", "host.distribution.delete",
 
-		"groups.update", "invitations.confirm", "invitations.delete", "enrolltokens.delete", "host.machine.token", "host.machine.adopt", "machines.delete",
+		"groups.update", "invitations.confirm", "invitations.delete", "enrolltokens.delete",
+		"host.machine.token", "host.machine.adopt", "machines.delete",
 		"host.compliance.delete", "hostsessions.kill", "notifications.run",
 
 		"host.drift.adopt", "host.ssh.request", "requests.approve",
 
-		// The site's runs are still open, so these fail. The last five can reach machines: see TestRunsGoOnOnlyThroughTheGates.
+		// The site's runs are still open, so these fail. The last five can reach machines: see
+		// TestRunsGoOnOnlyThroughTheGates.
 		"pipelines.delete", "webhooks.delete",
-		"pipelines.run", "pipelines.contexts.resume", "pipelines.contexts.restart", "orchestrations.contexts.resume", "orchestrations.contexts.restart",
+		"pipelines.run", "pipelines.contexts.resume", "pipelines.contexts.restart",
+		"orchestrations.contexts.resume", "orchestrations.contexts.restart",
 	}
 }
 
@@ -115,8 +122,10 @@ func (s *site) seedForGates() map[string]exchange {
 		work.Error = "the platform is down"
 		failed, _ := agents.EditChange(tx, agents.FirstOpen(tx, acmeHost(tx, "running").ID).ID)
 		agents.EndPending(failed, "it has failed", false)
-		updates := fmt.Appendf(nil, `{"refreshed": %q, "packages": [{"name": "editor", "installed": "1", "offered": "2"}]}`, tx.Now().Format(time.RFC3339))
-		return errors.Join(state.Put(tx, work), agents.PutChange(tx, failed), inventory.Put(tx, acmeHost(tx, "web1"), model.DocumentUpdates, updates))
+		updates := fmt.Appendf(nil, `{"refreshed": %q, "packages": [{"name": "editor", "installed": "1", "offered": "2"}]}`,
+			tx.Now().Format(time.RFC3339))
+		return errors.Join(state.Put(tx, work), agents.PutChange(tx, failed),
+			inventory.Put(tx, acmeHost(tx, "web1"), model.DocumentUpdates, updates))
 	})
 	tree, err := filetree.Read(fstest.MapFS{"page": {Data: []byte("hello")}}, ".")
 	if err != nil {
@@ -137,8 +146,8 @@ func (s *site) seedForGates() map[string]exchange {
 	}
 }
 
-// Each write in an organization is sent without gates, to learn whether it reaches a machine, and then with them. A new route needs a
-// sample that succeeds, in tried or in seedForGates.
+// Each write in an organization is sent without gates, to learn whether it reaches a machine, and then with them. A new
+// route needs a sample that succeeds, in tried or in seedForGates.
 func TestNoRouteGoesAroundAGate(t *testing.T) {
 	t.Parallel()
 	p := &probe{}
@@ -162,7 +171,8 @@ func TestNoRouteGoesAroundAGate(t *testing.T) {
 	p.take(true)
 	var changing []spec.Route
 	for _, r := range routes {
-		if !strings.HasPrefix(r.Pattern, "/organizations/{org}") || r.NoTransaction || r.Method == spec.GET || slices.Contains(notProbed(), r.Name) {
+		if !strings.HasPrefix(r.Pattern, "/organizations/{org}") || r.NoTransaction ||
+			r.Method == spec.GET || slices.Contains(notProbed(), r.Name) {
 			continue
 		}
 		var a answer
@@ -176,12 +186,17 @@ func TestNoRouteGoesAroundAGate(t *testing.T) {
 			return strings.Contains(a.body, probed)
 		})
 		if !covered {
-			t.Errorf("%s %s (%s) is not covered: give it a sample that succeeds: %d %s", r.Method, r.Pattern, r.Name, a.status, a.body)
+			t.Errorf("%s %s (%s) is not covered: give it a sample that succeeds: %d %s",
+				r.Method, r.Pattern, r.Name, a.status, a.body)
 		}
 	}
-	for _, name := range []string{"settings.bulk", "files.content.set", "host.applications.delete", "rollouts.start", "rollouts.revert", "rollouts.retry", "hosts.run", "hosts.patch",
-		"hosts.reboot", "jobs.run", "host.instance.stop", "host.instance.delete", "host.instance.forget", "host.compliance.rebuild", "orchestrations.run",
-		"trees.content.set", "purchased.update", "host.changes.retry", "machines.retry"} {
+	for _, name := range []string{
+		"settings.bulk", "files.content.set", "host.applications.delete", "rollouts.start", "rollouts.revert",
+		"rollouts.retry", "hosts.run", "hosts.patch",
+		"hosts.reboot", "jobs.run", "host.instance.stop", "host.instance.delete", "host.instance.forget",
+		"host.compliance.rebuild", "orchestrations.run",
+		"trees.content.set", "purchased.update", "host.changes.retry", "machines.retry",
+	} {
 		if !slices.ContainsFunc(changing, func(r spec.Route) bool { return r.Name == name }) {
 			t.Errorf("the sample of %s reaches no machine, so it shows nothing", name)
 		}
@@ -192,8 +207,10 @@ func TestNoRouteGoesAroundAGate(t *testing.T) {
 	var names []string
 	for _, r := range changing {
 		a := send(r)
-		if tables := p.take(true); a.status != 409 || !strings.Contains(a.body, "a second person must approve") || len(tables) > 0 {
-			t.Errorf("%s %s (%s) goes around the gate, and writes %v: %d %s", r.Method, r.Pattern, r.Name, tables, a.status, a.body)
+		if tables := p.take(true); a.status != 409 ||
+			!strings.Contains(a.body, "a second person must approve") || len(tables) > 0 {
+			t.Errorf("%s %s (%s) goes around the gate, and writes %v: %d %s",
+				r.Method, r.Pattern, r.Name, tables, a.status, a.body)
 		}
 		names = append(names, r.Name)
 	}
@@ -208,5 +225,6 @@ func TestAdoptionFromFakeAgentNeedsApproval(t *testing.T) {
 	s.editSiteConf("listen 80;\nadopted\n")
 	_, accept := s.propose("site.conf")
 	g := gatedSite{s.waveSite}
-	g.ask("bob", "PUT", g.store("admin", "PUT", hostDrift+"_adopt", accept, "must approve")+"/_approve", "", 200, `"state":"done"`)
+	g.ask("bob", "PUT", g.store("admin", "PUT", hostDrift+"_adopt", accept, "must approve")+"/_approve",
+		"", 200, `"state":"done"`)
 }

@@ -89,7 +89,8 @@ func (g gatedSite) lead(nodes int, request string, want model.RequestState) {
 		wg.Go(func() { a.RunStoredRequests(ctx) })
 	}
 	poll.Until(g.t, request+" to be "+string(want), func() bool {
-		row, ok := state.Get[model.StoredRequestRow](g.db.Local(), model.StoredRequestKey(g.Org, strings.TrimPrefix(request, requests)))
+		row, ok := state.Get[model.StoredRequestRow](g.db.Local(),
+			model.StoredRequestKey(g.Org, strings.TrimPrefix(request, requests)))
 		return ok && row.State == want
 	})
 }
@@ -135,7 +136,8 @@ func TestEleventhSingleWriteNeedsApprovalOfAnotherPerson(t *testing.T) {
 func TestKeyCountsAsThePersonWhoResetIt(t *testing.T) {
 	g := newGatedSite(t, 1, `{"approvalAbove": 0}`)
 	g.join("ann", "admin", "acme")
-	earlier := g.store(g.key("admin", "POST", "", `{"name": "ci", "method": "TOKEN", "group": "users"}`, 201), "PUT", portOf, port("82"), "")
+	earlier := g.store(g.key("admin", "POST", "", `{"name": "ci", "method": "TOKEN", "group": "users"}`, 201),
+		"PUT", portOf, port("82"), "")
 	request := g.store(g.key("ann", "PUT", "ci/_reset", "", 200), "PUT", portOf, port("81"), "")
 	g.ask("ann", "PUT", request+"/_approve", "", 403, "your own request")
 	g.ask("bob", "PUT", earlier+"/_approve", "", 200, "a new secret from another person")
@@ -144,7 +146,8 @@ func TestKeyCountsAsThePersonWhoResetIt(t *testing.T) {
 func TestStoredRequestRunsOnlyAsItWasShown(t *testing.T) {
 	g := newGatedSite(t, 2, `{"approvalAbove": 0}`)
 	edit := g.store("ann", "PUT", portOf, port("81"), "")
-	later := g.store("ann", "PUT", portOf+"&at="+url.QueryEscape(g.db.Now().Add(time.Hour).Format(time.RFC3339)), port("82"), "to run at")
+	later := g.store("ann", "PUT", portOf+"&at="+url.QueryEscape(g.db.Now().Add(time.Hour).Format(time.RFC3339)),
+		port("82"), "to run at")
 	g.ask("bob", "PUT", later+"/_approve", "", 200, `"state":"scheduled"`)
 	g.setTemplate("port ${port};", "emergency=test")
 	g.ask("bob", "GET", edit, "", 200, `"actions":["reject"],"planError":"the plan has changed`)
@@ -153,7 +156,8 @@ func TestStoredRequestRunsOnlyAsItWasShown(t *testing.T) {
 	g.lead(1, later, model.RequestFailed)
 	g.ask("ann", "GET", later, "", 200, "the plan has changed")
 
-	g.write("POST", inAcme+"/jobs/", `{"name": "j", "action": "command", "q": "name:h00", "arguments": {"script": "#!/bin/sh\nuptime"}}`)
+	g.write("POST", inAcme+"/jobs/",
+		`{"name": "j", "action": "command", "q": "name:h00", "arguments": {"script": "#!/bin/sh\nuptime"}}`)
 	run := g.store("ann", "PUT", inAcme+"/jobs/j/_run", "", "")
 	g.ask("bob", "GET", run, "", 200, `"command":{"script":"#!/bin/sh\nuptime"}`)
 	g.write("PUT", inAcme+"/jobs/j", `{"arguments": {"script": "#!/bin/sh\nhalt"}}`)
@@ -177,7 +181,8 @@ func TestScheduledRequestRunsOnceWithTheRightsOfThatTime(t *testing.T) {
 	once := g.store("ann", "PUT", waveEnv+"/hosts/h00"+handler, "", "to run at")
 	lost := g.store("bob", "PUT", waveEnv+"/hosts/h01"+handler, "", "")
 	body, kind := form("file", "s3cret ${port}")
-	a := g.raw("POST", inAcme+"/applications/web/files/site.conf/content?"+at, body, "Content-Type", kind, "Prefer", spec.PreferAsync)
+	a := g.raw("POST", inAcme+"/applications/web/files/site.conf/content?"+at, body,
+		"Content-Type", kind, "Prefer", spec.PreferAsync)
 	_, err := state.Inspect(bytes.NewReader(g.db.Save(t)), func(r state.RawRow) error {
 		if bytes.Contains(r.Value, []byte("s3cret ")) || bytes.Contains(r.Value, []byte(`"_run"`)) {
 			return fmt.Errorf("table %s has a request in clear", r.Table)
@@ -219,7 +224,8 @@ func TestStoredRequestsEndAndAreBounded(t *testing.T) {
 	g.lead(1, restored, model.RequestFailed)
 
 	for range 2 { // a repetition gets the same response
-		if a := g.raw("PUT", portOf, port("81"), "Prefer", spec.PreferAsync, spec.HeaderIdempotencyKey, "0123456789abcdef"); a.status != 202 {
+		if a := g.raw("PUT", portOf, port("81"), "Prefer", spec.PreferAsync,
+			spec.HeaderIdempotencyKey, "0123456789abcdef"); a.status != 202 {
 			t.Fatalf("%d %s", a.status, a.body)
 		}
 	}
@@ -245,7 +251,8 @@ func TestWeakeningAGateNeedsAnAdministratorAndApproval(t *testing.T) {
 		{"PUT", waveEnv, `{"gates": {"windows": ["sat 2-6"]}}`, 400, "give days, times and a time zone"},
 		{"PUT", waveEnv, `{"gates": ` + strings.Replace(gates, "5", "6", 1) + `}`, 409, "weakens the gates"},
 		{"PUT", waveEnv, `{"gates": null}`, 409, "weakens the gates"},
-		{"POST", inAcme + "/_apply", `{"site": "s", "writes": [{"method": "PUT", "path": "` + waveEnv + `", "body": {"gates": {}}}]}`, 409, "weakens the gates"},
+		{"POST", inAcme + "/_apply", `{"site": "s", "writes": [{"method": "PUT", "path": "` + waveEnv +
+			`", "body": {"gates": {}}}]}`, 409, "weakens the gates"},
 		{"DELETE", inAcme + "/environments/Empty", "", 409, "deletes the environment"},
 		{"PUT", waveEnv + "/hosts/h00", `{"environment": "Open"}`, 409, "weaker gates"},
 		{"POST", runOnHosts, `{"q": "h*", "action": "move", "environment": "Open"}`, 409, "weaker gates"},
@@ -262,7 +269,8 @@ func TestIndirectChangesNeedApproval(t *testing.T) {
 	g := newGatedSite(t, 2, `{}`)
 	g.write("POST", inAcme+"/environments/", `{"name": "Open"}`)
 	g.write("POST", inAcme+"/environments/Open/hosts/", `{"name": "source", "settings": [{"key": "k", "value": "81"}]}`)
-	g.write("POST", waveEnv+"/settings/", `{"key": "port", "link": "organizations/acme/environments/Open/hosts/source/settings/k"}`)
+	g.write("POST", waveEnv+"/settings/",
+		`{"key": "port", "link": "organizations/acme/environments/Open/hosts/source/settings/k"}`)
 	g.write("POST", inAcme+"/applications/", `{"name": "cache", "packages": [{"name": "redis"}]}`)
 	g.write("POST", inAcme+"/roles/", `{"name": "caches", "q": "label.cache:yes", "applications": ["cache"]}`)
 	g.Settle()
@@ -277,7 +285,8 @@ func TestIndirectChangesNeedApproval(t *testing.T) {
 		{"PUT", waveEnv + "/hosts/h00/settings/?trigger_application_handler=false", port("83"), 409, approve},
 		{"PUT", waveEnv + "/hosts/h00", `{"labels": {"cache": "yes"}}`, 409, approve},
 		{"PUT", inAcme + "/roles/caches", `{"q": "h*"}`, 409, approve},
-		{"POST", inAcme + "/_apply", `{"site": "s", "writes": [{"method": "PUT", "path": "` + waveEnv + `/hosts/h00/settings/", "body": ` + port("84") + `}]}`, 409, approve},
+		{"POST", inAcme + "/_apply", `{"site": "s", "writes": [{"method": "PUT", "path": "` + waveEnv +
+			`/hosts/h00/settings/", "body": ` + port("84") + `}]}`, 409, approve},
 		{"PUT", failed + "/_retry", "", 409, approve},
 		{"PUT", failed + "/_retry?host=h00", "", 409, approve},
 		{"PUT", waveEnv + "/hosts/h00", `{"labels": {"rack": "7"}}`, 200, ""},
@@ -311,7 +320,8 @@ func TestEmergencyPassesTheWindowAndIsReported(t *testing.T) {
 	g.expect(waiting, "running", hostCounts{Succeeded: 1, Pending: 1}) // it was before the emergency on that host
 	g.ask("admin", "GET", inAcme+"/audit/", "", 200, "emergency: outage 17")
 	hook := state.List[model.NotificationRow](g.db.Local(), model.ObjectsOf(g.Org))[0]
-	if notices := string(model.ToJSON(state.List[model.Delivery](g.db.Local(), model.DeliveriesOf(hook.ID)))); !strings.Contains(notices, "outage 17") {
+	if notices := string(model.ToJSON(state.List[model.Delivery](g.db.Local(),
+		model.DeliveriesOf(hook.ID)))); !strings.Contains(notices, "outage 17") {
 		t.Errorf("the channel gets %s", notices)
 	}
 	g.Advance(2 * time.Hour)
@@ -326,7 +336,9 @@ func TestFakeMachineIsStoppedOnlyInTheWindowAndWithinTheCap(t *testing.T) {
 	g.store("ann", "PUT", waveEnv+"/hosts/vm1/instance/_stop", "", `"state":"scheduled"`)
 	g.Advance(2 * time.Hour)
 	g.write("PUT", waveEnv+"/hosts/vm2/instance/_stop", "")
-	g.play([]exchange{{"PUT", waveEnv + "/hosts/vm1/instance/_stop", "", 409, "the limit of hosts in progress (1) is reached"}})
+	g.play([]exchange{{
+		"PUT", waveEnv + "/hosts/vm1/instance/_stop", "", 409, "the limit of hosts in progress (1) is reached",
+	}})
 }
 
 func TestSessionOnFakeMachineNeedsApprovalAtZero(t *testing.T) {
@@ -337,7 +349,8 @@ func TestSessionOnFakeMachineNeedsApprovalAtZero(t *testing.T) {
 	g.ask("ann", "PUT", ssh+"/_request", "", 409, "need no approval")
 	g.write("PUT", waveEnv, `{"gates": {"approvalAbove": 0}}`)
 	g.ask("ann", "GET", ssh+"?account=root", "", 403, "muster host session request")
-	g.ask("bob", "PUT", g.store("ann", "PUT", ssh+"/_request", "", "Allow sessions for an hour on Dev/h00")+"/_approve", "", 200, `"state":"done"`)
+	g.ask("bob", "PUT", g.store("ann", "PUT", ssh+"/_request", "", "Allow sessions for an hour on Dev/h00")+"/_approve",
+		"", 200, `"state":"done"`)
 	g.ask("ann", "GET", ssh+"?account=root", "", mayOpen, "")
 	g.ask("bob", "GET", ssh+"?account=root", "", 403, "needs approval")
 	g.ask("ann", "GET", web1+"/terminal", "", 403, "needs approval")
@@ -397,7 +410,8 @@ func TestStoredRequestIsHiddenFromOtherEnvironments(t *testing.T) {
 	g.user("olga", "users", "acme")
 	g.join("olga", model.GroupNoAccess, "acme/Dev")
 	for query, status := range map[string]int{"": 202, "&dry_run=true": 200} {
-		if a := g.ask("olga", "PUT", inAcme+"/settings/?no_delete=true"+query, port("82"), status, "may not see"); strings.Contains(a.body, "Dev") {
+		if a := g.ask("olga", "PUT", inAcme+"/settings/?no_delete=true"+query, port("82"), status,
+			"may not see"); strings.Contains(a.body, "Dev") {
 			t.Errorf("the response names a hidden environment: %s", a.body)
 		}
 	}
@@ -408,7 +422,8 @@ func (s *site) seedRequest() string {
 	s.t.Helper()
 	at := url.QueryEscape(s.db.Now().Add(24 * time.Hour).Format(time.RFC3339))
 	var req model.StoredRequest
-	if a := s.raw("PUT", web1+"?at="+at, described, "Prefer", spec.PreferAsync); json.Unmarshal([]byte(a.body), &req) != nil || a.status != 202 {
+	if a := s.raw("PUT", web1+"?at="+at, described, "Prefer", spec.PreferAsync); json.Unmarshal([]byte(a.body),
+		&req) != nil || a.status != 202 {
 		s.t.Fatalf("store a request: %d %s", a.status, a.body)
 	}
 	return req.ID
@@ -421,7 +436,8 @@ func TestApprovalDoesNotCoverALaterPlan(t *testing.T) {
 	install := inAcme + "/rollouts/" + g.ask("bob", "PUT", request+"/_approve", "", 200, "").header.Get(spec.HeaderRollout)
 	g.ask("ann", "PUT", inAcme+"/applications/cache", `{"packages": [{"name": "miner"}]}`, 200, "") // no host has it yet
 	g.expect(install, "stopped", hostCounts{Pending: 1})
-	request = g.store("ann", "PUT", install+"/_resume?plan="+g.plan("PUT", install+"/_resume?dry_run=true", "").ID, "", "must approve")
+	request = g.store("ann", "PUT", install+"/_resume?plan="+g.plan("PUT", install+"/_resume?dry_run=true", "").ID,
+		"", "must approve")
 	g.ask("bob", "GET", request, "", 200, "miner")
 	g.ask("bob", "PUT", request+"/_approve", "", 200, `"state":"done"`)
 	g.expect(install, "succeeded", hostCounts{Succeeded: 1})

@@ -38,10 +38,11 @@ func keyEndpoints() map[string]endpoint {
 		"applicationkeys.list": reading(auth.Read, holdsSecrets, func(_ *call, r state.Reader, at scope) (any, error) {
 			return list(account.ApplicationKeys(r, at.org.ID)), nil
 		}),
-		"applicationkeys.create": creating(auth.Manage, holdsSecrets, withBody(func(c *call, tx *state.Tx, at scope, doc model.ApplicationKey) (any, error) {
-			key, err := account.CreateApplicationKey(tx, at.org.ID, doc, c.caller.name)
-			return key, cmp.Or(err, c.ownKeys(tx))
-		})),
+		"applicationkeys.create": creating(auth.Manage, holdsSecrets,
+			withBody(func(c *call, tx *state.Tx, at scope, doc model.ApplicationKey) (any, error) {
+				key, err := account.CreateApplicationKey(tx, at.org.ID, doc, c.caller.name)
+				return key, cmp.Or(err, c.ownKeys(tx))
+			})),
 		"applicationkeys.show": reading(auth.Read, holdsSecrets, func(c *call, r state.Reader, at scope) (any, error) {
 			return account.GetApplicationKey(r, at.org.ID, c.params["key"])
 		}),

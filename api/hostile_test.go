@@ -38,9 +38,11 @@ func hostileBodies(t *testing.T, open, other string) []hostileBody {
 	}
 	return []hostileBody{
 		{"10 MB", in(`"name": "` + strings.Repeat("x", 10<<20) + `"`), nil, 413, "larger than "},
-		{"10 MB without Content-Length", in(`"name": "` + strings.Repeat("x", 10<<20) + `"`), []string{"Content-Length", "-1"}, 413, "larger than "},
+		{"10 MB without Content-Length", in(`"name": "` + strings.Repeat("x", 10<<20) + `"`),
+			[]string{"Content-Length", "-1"}, 413, "larger than "},
 		{"deep", strings.Repeat(`{"a":`, 10_000) + "1" + strings.Repeat("}", 10_000), nil, 400, deep},
-		{"deep lists", in(`"name": ` + strings.Repeat("[", 20_000) + strings.Repeat("]", 20_000)), nil, 400, "deeper than 64 levels"},
+		{"deep lists", in(`"name": ` + strings.Repeat("[", 20_000) + strings.Repeat("]", 20_000)),
+			nil, 400, "deeper than 64 levels"},
 		{"a key twice", in(`"name": "x", "name": "y"`), nil, 400, `the key "name" twice`},
 		{"a key twice by an escape", in(`"name": "x", "n\u0061me": "y"`), nil, 400, `the key "name" twice`},
 		{"not UTF-8", in("\"name\": \"\xc0\xaf\""), nil, 400, "invalid UTF-8"},
@@ -52,7 +54,8 @@ func hostileBodies(t *testing.T, open, other string) []hostileBody {
 		{"of another kind", other, nil, 400, "was expected"},
 		{"a bomb in gzip", gzipped(t, bomb), []string{"Content-Encoding", "gzip"}, 413, "larger than "},
 		{"a bomb in zstd", zstandard(t, bomb), []string{"Content-Encoding", "zstd"}, 413, "larger than "},
-		{"a bomb in a bomb", gzipped(t, gzipped(t, bomb)), []string{"Content-Encoding", "gzip, gzip"}, 415, "is not supported: send gzip, zstd"},
+		{"a bomb in a bomb", gzipped(t, gzipped(t, bomb)), []string{"Content-Encoding", "gzip, gzip"},
+			415, "is not supported: send gzip, zstd"},
 		{"not what it says", "{}", []string{"Content-Encoding", "zstd"}, 400, "not what Content-Encoding says"},
 	}
 }
@@ -68,7 +71,8 @@ func hostileUploads(t *testing.T) []hostileBody {
 		{"a bomb in gzip", gzipped(t, bomb), append([]string{"Content-Encoding", "gzip"}, kind...), 413, "larger than "},
 		{"cut off", whole[:len(whole)-10], kind, 400, "the body broke off"},
 		{"no form", "{}", nil, 400, "multipart/form-data"},
-		{"a form without an end", "--B\r\nContent-Disposition: form-data; name=\"file\"\r\n" + strings.Repeat("X-Y: z\r\n", 20_000), kind, 400, ""},
+		{"a form without an end",
+			"--B\r\nContent-Disposition: form-data; name=\"file\"\r\n" + strings.Repeat("X-Y: z\r\n", 20_000), kind, 400, ""},
 		{"another part", strings.Replace(whole, `"file"`, `"../../etc/passwd"`, 1), kind, 400, "no part named file"},
 		{"a boundary of nothing", whole, []string{"Content-Type", "multipart/form-data"}, 400, ""},
 	}
@@ -108,7 +112,10 @@ type hostileSite struct {
 func newHostileSite(t testing.TB) *hostileSite {
 	w := newTwoOrganizations(t)
 	w.remembered()
-	return &hostileSite{w, testCaller{role: "the administrator", headers: []string{"Authorization", basicAuth("admin", adminPassword)}}}
+	return &hostileSite{
+		w,
+		testCaller{role: "the administrator", headers: []string{"Authorization", basicAuth("admin", adminPassword)}},
+	}
 }
 
 // path returns a route's path with names of existing objects.
@@ -180,7 +187,10 @@ func (w *hostileSite) tryHostileInput(t *testing.T) {
 // bodies sends malicious bodies to every route that takes a body. The errors say what is wrong, and nothing changes.
 func (w *hostileSite) bodies(t *testing.T) {
 	kinds := map[string][]hostileBody{
-		"object": hostileBodies(t, "{", "[]"), "list": hostileBodies(t, "[", "{}"), "form": hostileUploads(t), "file": hostileFiles(t),
+		"object": hostileBodies(t, "{", "[]"),
+		"list":   hostileBodies(t, "[", "{}"),
+		"form":   hostileUploads(t),
+		"file":   hostileFiles(t),
 	}
 	sent := map[string]int{}
 	for i, r := range spec.Routes() {
@@ -190,7 +200,8 @@ func (w *hostileSite) bodies(t *testing.T) {
 		path := w.path(r, func(_, v string) string { return v })
 		check := w.unchanged(r.Name)
 		for j, c := range kinds[takes(r)] {
-			if (!w.exhaustive && (i+j)%8 != 0) || (c.status == 413 && (i+j)%2 != 0) { // large bodies take long, so each route gets only half of them
+			// large bodies take long, so each route gets only half of them
+			if (!w.exhaustive && (i+j)%8 != 0) || (c.status == 413 && (i+j)%2 != 0) {
 				continue
 			}
 			if r.Name == "trees.content.set" && c.status == 413 { // an archive may be larger than a file
@@ -225,7 +236,10 @@ func (w *hostileSite) names(t *testing.T) {
 			continue
 		}
 		check := w.unchanged(r.Name)
-		for j, name := range []string{"a\x00b", "\xc0\xaf", "../../etc/passwd", "..", ".", "%", "%2e%2e", strings.Repeat("/", 5000), strings.Repeat("/", 10_000), strings.Repeat("n", 300), "a\nb", " "} {
+		for j, name := range []string{
+			"a\x00b", "\xc0\xaf", "../../etc/passwd", "..", ".", "%", "%2e%2e", strings.Repeat("/", 5000),
+			strings.Repeat("/", 10_000), strings.Repeat("n", 300), "a\nb", " ",
+		} {
 			for k, place := range keys {
 				if (i+j+k)%3 != 0 || (!w.exhaustive && (i+j+k)%9 != 0) { // each route gets a third of the names
 					continue
@@ -261,8 +275,10 @@ func (w *hostileSite) names(t *testing.T) {
 func (w *hostileSite) queries(t *testing.T) {
 	many := strings.Repeat("a=1&", 9_000)
 	queries := []string{
-		many, "limit=18446744073709551617", "limit=-1", "limit=1&limit=2", "limit=1e3", "cursor=%00", "cursor=" + strings.Repeat("A", 4000), "index=18446744073709551616",
-		"index=1-2-3", "wait=-1s", "wait=%ff", "consistency=%00", "consistency=stale&consistency=default", "a=%zz", ";", "=", "&&&&", "%00=%00", "no_secret=maybe", "dry_run=maybe",
+		many, "limit=18446744073709551617", "limit=-1", "limit=1&limit=2", "limit=1e3", "cursor=%00",
+		"cursor=" + strings.Repeat("A", 4000), "index=18446744073709551616",
+		"index=1-2-3", "wait=-1s", "wait=%ff", "consistency=%00", "consistency=stale&consistency=default",
+		"a=%zz", ";", "=", "&&&&", "%00=%00", "no_secret=maybe", "dry_run=maybe",
 	}
 	tried := 0
 	for i, r := range spec.Routes() {
@@ -273,7 +289,8 @@ func (w *hostileSite) queries(t *testing.T) {
 		if r.Method != spec.GET {
 			path = w.path(r, func(_, v string) string { return absent(v) })
 		}
-		if (r.Method != spec.GET && len(placeholders(r.Pattern)) == 0) || r.Name == "events.list" || r.Name == "organizations.events.list" || r.Name == "cluster.snapshot.save" {
+		if (r.Method != spec.GET && len(placeholders(r.Pattern)) == 0) || r.Name == "events.list" ||
+			r.Name == "organizations.events.list" || r.Name == "cluster.snapshot.save" {
 			continue // these are streams, or have no name in the path
 		}
 		check := w.unchanged(r.Name)
@@ -306,7 +323,10 @@ func naming(value string) string {
 		panic(err) // cannot happen for a string
 	}
 	fields := []string{}
-	for _, key := range []string{"name", "username", "key", "application", "platform", "distribution", "environment", "channel", "to", "address", "method", "code", "password", "provider"} {
+	for _, key := range []string{
+		"name", "username", "key", "application", "platform", "distribution", "environment", "channel",
+		"to", "address", "method", "code", "password", "provider",
+	} {
 		fields = append(fields, fmt.Sprintf("%q: %s", key, b))
 	}
 	return strings.Join(fields, ", ")
@@ -319,7 +339,8 @@ func (w *hostileSite) texts(t *testing.T) {
 			continue
 		}
 		switch r.Name {
-		case "account.sessions.create", "organizations.export", "host.preview", "quotas.update", "users.password", "users.update", "account.register", "account.identities.link", "enrolltokens.create",
+		case "account.sessions.create", "organizations.export", "host.preview", "quotas.update", "users.password",
+			"users.update", "account.register", "account.identities.link", "enrolltokens.create",
 			"purchased.update", "suspensions.set":
 			continue // they have none of these fields, or check the account first
 		}

@@ -17,7 +17,12 @@ func hostEndpoints() map[string]endpoint {
 		return host
 	}
 	all := objects[model.HostRow, model.Host, *model.HostRow]{
-		read: auth.Read, change: auth.Operate, secrets: marksSecrets, doc: doc, inEnv: true, sees: scope.mayRead,
+		read:    auth.Read,
+		change:  auth.Operate,
+		secrets: marksSecrets,
+		doc:     doc,
+		inEnv:   true,
+		sees:    scope.mayRead,
 		create: func(_ *call, tx *state.Tx, at scope, doc model.Host) (*model.HostRow, error) {
 			return orchestrate.CreateHost(tx, at.org.ID, at.env.ID, doc)
 		},
@@ -46,18 +51,24 @@ func hostEndpoints() map[string]endpoint {
 		}
 		return list(docs), nil
 	})
-	all["hosts.clone"] = endpoint{need: auth.ReadSecret, parentNeed: auth.Operate, secrets: marksSecrets, copies: true, write: func(c *call, tx *state.Tx, at scope) (any, error) {
-		row, err := orchestrate.CloneHost(tx, at.org.ID, at.host.ID)
-		if err != nil {
-			return nil, err
-		}
-		return doc(c, tx, at, row), nil
-	}}
+	all["hosts.clone"] = endpoint{
+		need:       auth.ReadSecret,
+		parentNeed: auth.Operate,
+		secrets:    marksSecrets,
+		copies:     true,
+		write: func(c *call, tx *state.Tx, at scope) (any, error) {
+			row, err := orchestrate.CloneHost(tx, at.org.ID, at.host.ID)
+			if err != nil {
+				return nil, err
+			}
+			return doc(c, tx, at, row), nil
+		},
+	}
 	return all
 }
 
-// mayMove checks the target of a move: the caller must be allowed to create a host there. An environment that does not exist or is hidden
-// is an invalid value, not a 404, which the published client would report as a missing host.
+// mayMove checks the target of a move: the caller must be allowed to create a host there. An environment that does not
+// exist or is hidden is an invalid value, not a 404, which the published client would report as a missing host.
 func (c *call) mayMove(r state.Reader, at scope) error {
 	doc, err := model.Decode[struct {
 		Environment string `json:"environment"`
@@ -82,7 +93,8 @@ func (at scope) mayMoveTo(r state.Reader, h *model.HostRow, to string) error {
 	case !role.May(auth.Operate):
 		return forbidden()
 	case after.May(auth.ReadSecret) && !at.grants.role(h.EnvID(), h.ID).May(auth.ReadSecret):
-		return model.Errorf(model.Forbidden, "in environment %q you would see the secrets of host %q, which you may not see here: ask an administrator of the organization", to, h.Name)
+		return model.Errorf(model.Forbidden, "in environment %q you would see the secrets of host %q, "+
+			"which you may not see here: ask an administrator of the organization", to, h.Name)
 	}
 	return nil
 }
@@ -96,14 +108,15 @@ func contextEndpoints() map[string]endpoint {
 			}
 			return list(docs), nil
 		}),
-		"host.applications.create": creating(auth.Operate, marksSecrets, withBody(func(c *call, tx *state.Tx, at scope, doc model.ApplicationContext) (any, error) {
-			doc.ByRole = false
-			if err := c.addIfMissing(tx, at, doc.Application); err != nil {
-				return nil, err
-			}
-			row, err := orchestrate.InstallApplication(tx, at.org.ID, at.host.ID, doc)
-			return c.context(tx, at, row, err)
-		})),
+		"host.applications.create": creating(auth.Operate, marksSecrets,
+			withBody(func(c *call, tx *state.Tx, at scope, doc model.ApplicationContext) (any, error) {
+				doc.ByRole = false
+				if err := c.addIfMissing(tx, at, doc.Application); err != nil {
+					return nil, err
+				}
+				row, err := orchestrate.InstallApplication(tx, at.org.ID, at.host.ID, doc)
+				return c.context(tx, at, row, err)
+			})),
 		"host.applications.show": reading(auth.Read, marksSecrets, func(c *call, r state.Reader, at scope) (any, error) {
 			row, _, err := lookup.ContextByName(r, at.org.ID, at.host.ID, c.params["app"])
 			return c.context(r, at, row, err)
@@ -116,40 +129,43 @@ func contextEndpoints() map[string]endpoint {
 			t := c.trigger()
 			t.Purge = c.flag("purge", false)
 			if c.query.Has("purge") && t.Purge != c.flag("purge", true) {
-				return nil, model.Errorf(model.Invalid, "purge: give true or false, not %.40q; nothing was done", c.query.Get("purge"))
+				return nil, model.Errorf(model.Invalid, "purge: give true or false, not %.40q; nothing was done",
+					c.query.Get("purge"))
 			}
 			return nil, orchestrate.UninstallApplication(tx, at.org.ID, at.host.ID, c.params["app"], t)
 		}),
 		// A rendered file has masks for what the caller may not see.
-		"host.applications.files.show": reading(auth.ReadSecret, marksSecrets, func(c *call, r state.Reader, at scope) (any, error) {
-			b, err := plan.RenderHostFile(r, at.org.ID, at.host.ID, c.params["app"], c.params["file"], c.sees(r, at))
-			c.showsSecret = true
-			return raw(b), err
-		}),
-		"host.applications.origin-settings.show": reading(auth.Read, marksSecrets, func(c *call, r state.Reader, at scope) (any, error) {
-			o, err := plan.Origin(r, at.org.ID, at.host.ID, c.params["app"], c.params["key"])
-			if err != nil {
-				return nil, err
-			}
-			see := c.sees(r, at)
-			switch from := o.Source; {
-			case from.Owner.ID != "" && !see(from.Owner, false):
-				o.Value = nil
-			case from.Owner.ID == "": // a default, which may be a template
-				ctx, _, _ := lookup.ContextByName(r, at.org.ID, at.host.ID, c.params["app"]) // Origin has found it
-				e, err := plan.Explain(r, lookup.OwnerOf(ctx), o.Key, see)
-				o.Value = e.Value
-				return o, err
-			case !from.Secret:
-			case see(from.Owner, true):
+		"host.applications.files.show": reading(auth.ReadSecret, marksSecrets,
+			func(c *call, r state.Reader, at scope) (any, error) {
+				b, err := plan.RenderHostFile(r, at.org.ID, at.host.ID, c.params["app"], c.params["file"], c.sees(r, at))
 				c.showsSecret = true
-			case o.Secrecy.Whole() && !c.flag("obfuscate", false):
-				return nil, forbidden()
-			default:
-				o.Value = o.Secrecy.Mask(o.Value)
-			}
-			return o, nil
-		}),
+				return raw(b), err
+			}),
+		"host.applications.origin-settings.show": reading(auth.Read, marksSecrets,
+			func(c *call, r state.Reader, at scope) (any, error) {
+				o, err := plan.Origin(r, at.org.ID, at.host.ID, c.params["app"], c.params["key"])
+				if err != nil {
+					return nil, err
+				}
+				see := c.sees(r, at)
+				switch from := o.Source; {
+				case from.Owner.ID != "" && !see(from.Owner, false):
+					o.Value = nil
+				case from.Owner.ID == "": // a default, which may be a template
+					ctx, _, _ := lookup.ContextByName(r, at.org.ID, at.host.ID, c.params["app"]) // Origin has found it
+					e, err := plan.Explain(r, lookup.OwnerOf(ctx), o.Key, see)
+					o.Value = e.Value
+					return o, err
+				case !from.Secret:
+				case see(from.Owner, true):
+					c.showsSecret = true
+				case o.Secrecy.Whole() && !c.flag("obfuscate", false):
+					return nil, forbidden()
+				default:
+					o.Value = o.Secrecy.Mask(o.Value)
+				}
+				return o, nil
+			}),
 	}
 }
 

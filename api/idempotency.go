@@ -22,11 +22,12 @@ import (
 // maxReplay is the largest response in bytes that is stored for an idempotency key.
 const maxReplay = 32 << 10
 
-// idempotencyKey is the key that a write was sent with. A write that is sent again with the same key is not repeated, but gets the stored
-// response. The methods do nothing on nil, which is a write without a key.
+// idempotencyKey is the key that a write was sent with. A write that is sent again with the same key is not repeated,
+// but gets the stored response. The methods do nothing on nil, which is a write without a key.
 //
-// The key itself is not stored. The id of its row and the digest of the request are derived from it, and the response is encrypted with it.
-// So neither a disk nor a snapshot reveals a token in a response, or helps to guess a password in a request.
+// The key itself is not stored. The id of its row and the digest of the request are derived from it, and the response
+// is encrypted with it. So neither a disk nor a snapshot reveals a token in a response, or helps to guess a password in
+// a request.
 type idempotencyKey struct {
 	row      string // id
 	secret   []byte // derived from the key
@@ -46,7 +47,8 @@ func (c *call) idempotencyKey() (*idempotencyKey, error) {
 	key := values[0]
 	invisible := func(r rune) bool { return r <= ' ' || r > '~' }
 	if len(values) > 1 || len(key) < 16 || len(key) > 128 || strings.ContainsFunc(key, invisible) {
-		return nil, model.Errorf(model.Invalid, "%s: give one random text of 16 to 128 visible ASCII characters, such as a UUID", spec.HeaderIdempotencyKey)
+		return nil, model.Errorf(model.Invalid,
+			"%s: give one random text of 16 to 128 visible ASCII characters, such as a UUID", spec.HeaderIdempotencyKey)
 	}
 	sender := ""
 	if c.caller.user != nil {
@@ -69,8 +71,8 @@ func (k *idempotencyKey) digest(texts ...string) string {
 	return hex.EncodeToString(keyedHash(k.secret[32:], texts...))
 }
 
-// setRequest computes the digest of the request: method, path, query and body. Of an upload only the content counts, since the form around
-// it differs each time.
+// setRequest computes the digest of the request: method, path, query and body. Of an upload only the content counts,
+// since the form around it differs each time.
 func (k *idempotencyKey) setRequest(c *call) {
 	if k != nil {
 		k.request = k.target + k.digest(string(c.body))
@@ -100,7 +102,8 @@ func (k *idempotencyKey) repeats() bool { return k != nil && k.repeated }
 
 func errOtherRequest() error {
 	return &statusError{http.StatusUnprocessableEntity, model.Errorf(model.Invalid,
-		"%s: another request was sent under this key: make a new key for each request, and repeat one only with the same method, path and body", spec.HeaderIdempotencyKey)}
+		"%s: another request was sent under this key: make a new key for each request, and repeat one only with the same "+
+			"method, path and body", spec.HeaderIdempotencyKey)}
 }
 
 // replay returns the stored response; false if no write was done with the key.
@@ -112,13 +115,15 @@ func (c *call) replay(r state.Reader, k *idempotencyKey) (reply, bool, error) {
 	row, ok := orchestrate.Request(r, k.row)
 	switch {
 	case !ok && k.repeated:
-		return reply{}, true, model.Errorf(model.Conflict, "this request was done before, but its response is no longer stored: read the result")
+		return reply{}, true, model.Errorf(model.Conflict,
+			"this request was done before, but its response is no longer stored: read the result")
 	case !ok:
 		return reply{}, false, nil
 	case row.Digest != k.request:
 		return reply{}, true, errOtherRequest()
 	case row.Large:
-		return reply{}, true, model.Errorf(model.Conflict, "this request was done before, but its response was not stored: read the result")
+		return reply{}, true, model.Errorf(model.Conflict,
+			"this request was done before, but its response was not stored: read the result")
 	}
 	response := reply{status: row.Status}
 	if len(row.Answer) > 0 {
@@ -138,8 +143,8 @@ func (c *call) replay(r state.Reader, k *idempotencyKey) (reply, bool, error) {
 	return response, true, nil
 }
 
-// mayReplay refuses the response if its sender's rights have changed since, as the sender may not be allowed to see it any more. It does not
-// matter whether the object was deleted or renamed.
+// mayReplay refuses the response if its sender's rights have changed since, as the sender may not be allowed to see it
+// any more. It does not matter whether the object was deleted or renamed.
 func (c *call) mayReplay(r state.Reader, k *idempotencyKey, row *model.RequestRow) error {
 	if row.Rights != "" && row.Rights == k.rights(r, c.caller, row.OrgID) {
 		return nil
@@ -147,7 +152,8 @@ func (c *call) mayReplay(r state.Reader, k *idempotencyKey, row *model.RequestRo
 	if _, err := c.scope(r); err != nil || row.Rights == "" {
 		return err
 	}
-	return model.Errorf(model.Conflict, "this request was done before; your groups have changed since, so its response is not sent again: read the result")
+	return model.Errorf(model.Conflict,
+		"this request was done before; your groups have changed since, so its response is not sent again: read the result")
 }
 
 // keep stores the response and the sender's rights in the transaction of the write.
@@ -155,7 +161,13 @@ func (k *idempotencyKey) keep(tx *state.Tx, response reply, c *call, at scope) e
 	if k == nil {
 		return nil
 	}
-	row := model.RequestRow{ID: k.row, Digest: k.request, Status: response.status, Rollout: c.rolloutID(), Sender: c.caller.party()}
+	row := model.RequestRow{
+		ID:      k.row,
+		Digest:  k.request,
+		Status:  response.status,
+		Rollout: c.rolloutID(),
+		Sender:  c.caller.party(),
+	}
 	if at.org != nil {
 		row.OrgID = at.org.ID
 	}
@@ -173,7 +185,8 @@ func (k *idempotencyKey) keep(tx *state.Tx, response reply, c *call, at scope) e
 	return orchestrate.PutRequest(tx, row)
 }
 
-// rights returns a digest of the caller's groups in an organization, or else on the site. It uses ids, so a rename changes nothing.
+// rights returns a digest of the caller's groups in an organization, or else on the site. It uses ids, so a rename
+// changes nothing.
 func (k *idempotencyKey) rights(r state.Reader, who caller, orgID string) string {
 	if orgID == "" {
 		admin := false

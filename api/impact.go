@@ -8,8 +8,8 @@ import (
 	"github.com/muster-hq/muster/fsm/state"
 )
 
-// settingTree returns the tree of an organization's settings, without what the caller may not read. It shows secrets only if the caller may
-// see all of them.
+// settingTree returns the tree of an organization's settings, without what the caller may not read. It shows secrets
+// only if the caller may see all of them.
 func settingTree(c *call, r state.Reader, at scope) (any, error) {
 	state.Admit(r, at.org.ID)
 	show := c.show(at.role)
@@ -23,10 +23,13 @@ func settingTree(c *call, r state.Reader, at scope) (any, error) {
 			check(at.grants.role(e.ID, h.ID))
 		}
 	}
-	return lookup.Tree(r, at.org.ID, show, func(envID, hostID string) bool { return at.grants.role(envID, hostID).May(auth.Read) })
+	return lookup.Tree(r, at.org.ID, show, func(envID, hostID string) bool {
+		return at.grants.role(envID, hostID).May(auth.Read)
+	})
 }
 
-// settingImpact returns what a change of a setting would affect. It leaves out what the caller may not read, and says so.
+// settingImpact returns what a change of a setting would affect. It leaves out what the caller may not read, and says
+// so.
 func settingImpact(c *call, r state.Reader, at scope) (any, error) {
 	// For a caller who may not see secret settings, they do not exist.
 	if _, err := lookup.GetSetting(r, at.owner, c.params["key"], masked(c.show(at.role))); err != nil {

@@ -16,7 +16,8 @@ import (
 	"github.com/muster-hq/muster/fsm/state"
 )
 
-// Machines asks the drivers that create machines. It changes nothing: work on machines is stored in rows, and the leader does it.
+// Machines asks the drivers that create machines. It changes nothing: work on machines is stored in rows, and the
+// leader does it.
 type Machines interface {
 	// Driver returns the description of a class's driver; false if there is none.
 	Driver(class string) (orchestrate.DriverInfo, bool)
@@ -82,22 +83,31 @@ func (c *call) instance(r state.Reader, at scope, err error) (any, error) {
 func instanceEndpoints() map[string]endpoint {
 	replace := func(revoke revokeFunc) endpoint {
 		// The machine that enrolls with the token gets the secrets of the host.
-		return acting(auth.ReadSecret, holdsSecrets, func(c *call, tx *state.Tx, at scope) (any, error) { return replaceAgent(c, tx, at, revoke) })
+		return acting(auth.ReadSecret, holdsSecrets, func(c *call, tx *state.Tx, at scope) (any, error) {
+			return replaceAgent(c, tx, at, revoke)
+		})
 	}
 	return map[string]endpoint{
-		"host.instance.properties.set": {need: auth.Operate, body: listBody, secrets: noSecrets, write: withBody(func(c *call, tx *state.Tx, at scope, props []model.Property) (any, error) {
-			return c.instance(tx, at, orchestrate.Reattach(tx, at.org.ID, at.host.ID, props, c.srv.cfg.Machines.Driver))
-		})},
+		"host.instance.properties.set": {
+			need:    auth.Operate,
+			body:    listBody,
+			secrets: noSecrets,
+			write: withBody(func(c *call, tx *state.Tx, at scope, props []model.Property) (any, error) {
+				return c.instance(tx, at, orchestrate.Reattach(tx, at.org.ID, at.host.ID, props, c.srv.cfg.Machines.Driver))
+			}),
+		},
 		"host.instance.show": reading(auth.Read, noSecrets, func(c *call, r state.Reader, at scope) (any, error) {
 			return c.instance(r, at, nil)
 		}),
 		"host.instance.vnc.show": reading(auth.Read, noSecrets, showConsole),
-		"host.instance.create_image": changing(auth.Operate, noSecrets, withBody(func(c *call, tx *state.Tx, at scope, image model.Image) (any, error) {
-			if bool(image.CreateDistribution) && !at.grants.role("", "").May(auth.Design) { // distributions belong to the organization
-				return nil, forbidden()
-			}
-			return nil, orchestrate.CreateImage(tx, at.org.ID, at.host.ID, image, c.srv.cfg.Machines.Driver)
-		})),
+		"host.instance.create_image": changing(auth.Operate, noSecrets,
+			withBody(func(c *call, tx *state.Tx, at scope, image model.Image) (any, error) {
+				// distributions belong to the organization
+				if bool(image.CreateDistribution) && !at.grants.role("", "").May(auth.Design) {
+					return nil, forbidden()
+				}
+				return nil, orchestrate.CreateImage(tx, at.org.ID, at.host.ID, image, c.srv.cfg.Machines.Driver)
+			})),
 		// Machines are not monitored yet, so the list of alerts is empty.
 		"host.instance.alerts.list": reading(auth.Read, noSecrets, func(_ *call, r state.Reader, at scope) (any, error) {
 			if _, err := document.Instance(r, at.org.ID, at.host.ID); err != nil {
@@ -136,7 +146,8 @@ func instanceEndpoints() map[string]endpoint {
 	}
 }
 
-// machineRole returns the caller's role at a machine with pending work: that at its host, or if that was deleted, at its environment.
+// machineRole returns the caller's role at a machine with pending work: that at its host, or if that was deleted, at
+// its environment.
 func (s scope) machineRole(r state.Reader, id string) auth.Role {
 	w, ok := state.Get[model.MachineWork](r, id)
 	if !ok {
@@ -163,7 +174,8 @@ func (c *call) mayChangeWork(r state.Reader, at scope) error {
 	return nil
 }
 
-// showConsole always answers an object, since the published client requests it with every instance (contract section 2.1).
+// showConsole always answers an object, since the published client requests it with every instance (contract section
+// 2.1).
 func showConsole(c *call, r state.Reader, at scope) (any, error) {
 	if _, err := document.Instance(r, at.org.ID, at.host.ID); err != nil {
 		return nil, err
@@ -222,5 +234,12 @@ func showMachineToken(c *call, tx *state.Tx, at scope) (any, error) {
 	if err != nil {
 		return nil, err
 	}
-	return spec.EnrollToken{ID: t.ID, Organization: at.org.Name, Environment: at.env.Name, Uses: t.Uses, Used: t.Used, Token: text}, nil
+	return spec.EnrollToken{
+		ID:           t.ID,
+		Organization: at.org.Name,
+		Environment:  at.env.Name,
+		Uses:         t.Uses,
+		Used:         t.Used,
+		Token:        text,
+	}, nil
 }

@@ -22,7 +22,8 @@ var (
 	plainForAnsible = regexp.MustCompile(`^[\w .:/+-]*$`)
 )
 
-// selectForTool returns the hosts of the parameter q. The formats of other tools have no place for warnings, so these go into the header.
+// selectForTool returns the hosts of the parameter q. The formats of other tools have no place for warnings, so these
+// go into the header.
 func (c *call) selectForTool(r state.Reader, at scope) (*fleet.Selection, error) {
 	selection, err := c.selectHosts(r, at, c.query.Get("q"))
 	if err != nil {
@@ -35,7 +36,8 @@ func (c *call) selectForTool(r state.Reader, at scope) (*fleet.Selection, error)
 	return selection, nil
 }
 
-// listPrometheusTargets leaves out hosts without a valid address: one invalid target would show as a failure of the whole discovery.
+// listPrometheusTargets leaves out hosts without a valid address: one invalid target would show as a failure of the
+// whole discovery.
 func listPrometheusTargets(c *call, r state.Reader, at scope) (any, error) {
 	port := uint64(spec.DefaultTargetPort)
 	if c.query.Has("port") {
@@ -52,14 +54,17 @@ func listPrometheusTargets(c *call, r state.Reader, at scope) (any, error) {
 	for _, h := range selection.Hosts {
 		if address := validAddress(&h.Summary); address != "" {
 			target := net.JoinHostPort(address, strconv.FormatUint(port, 10))
-			targets = append(targets, spec.PrometheusTarget{Targets: []string{target}, Labels: targetLabels(at.org.Name, &h.Summary)})
+			targets = append(targets, spec.PrometheusTarget{
+				Targets: []string{target},
+				Labels:  targetLabels(at.org.Name, &h.Summary),
+			})
 		}
 	}
 	return targets, nil
 }
 
-// validAddress returns the address of a host if it is an IP address or a DNS name, and else "". The machine reports it, and ssh would take
-// one that begins with a hyphen for an option.
+// validAddress returns the address of a host if it is an IP address or a DNS name, and else "". The machine reports it,
+// and ssh would take one that begins with a hyphen for an option.
 func validAddress(h *model.HostSummary) string {
 	if ip, err := netip.ParseAddr(h.Address); (err == nil && ip.Zone() == "") || dnsName.MatchString(h.Address) {
 		return h.Address
@@ -67,17 +72,30 @@ func validAddress(h *model.HostSummary) string {
 	return ""
 }
 
-// hostProperties returns what other tools get of a host, besides its applications and labels. It has no settings, and so no secrets.
+// hostProperties returns what other tools get of a host, besides its applications and labels. It has no settings, and
+// so no secrets.
 func hostProperties(org string, h *model.HostSummary) map[string]string {
 	return map[string]string{
-		"id": h.UUID, "organization": org, "environment": h.Environment, "host": h.Name, "status": string(h.Status), "agent": h.Agent,
-		"address": validAddress(h), "os": h.OS, "platform": h.Platform, "distribution": h.Distribution,
+		"id":           h.UUID,
+		"organization": org,
+		"environment":  h.Environment,
+		"host":         h.Name,
+		"status":       string(h.Status),
+		"agent":        h.Agent,
+		"address":      validAddress(h),
+		"os":           h.OS,
+		"platform":     h.Platform,
+		"distribution": h.Distribution,
 	}
 }
 
 func targetLabels(org string, h *model.HostSummary) map[string]string {
 	const meta = "__meta_muster_"
-	labels := map[string]string{"host": h.Name, "environment": h.Environment, meta + "applications": "," + strings.Join(h.Applications, ",") + ","}
+	labels := map[string]string{
+		"host":                h.Name,
+		"environment":         h.Environment,
+		meta + "applications": "," + strings.Join(h.Applications, ",") + ",",
+	}
 	for name, value := range hostProperties(org, h) {
 		labels[meta+name] = value
 	}
@@ -93,8 +111,10 @@ func showAnsibleInventory(c *call, r state.Reader, at scope) (any, error) {
 		return nil, err
 	}
 	if selection.Unsafe {
-		return nil, model.Errorf(model.Invalid, "q has bare words, which match parts of names, or an exclusion that may miss its hosts%s. "+
-			"A playbook would run on them without a question: write terms like name:web*, and exclude only hosts that exist", inParentheses(selection.Warnings))
+		return nil, model.Errorf(model.Invalid,
+			"q has bare words, which match parts of names, or an exclusion that may miss its hosts%s. "+
+				"A playbook would run on them without a question: write terms like name:web*, and exclude only hosts that exist",
+			inParentheses(selection.Warnings))
 	}
 	hostvars := map[string]map[string]any{}
 	inventory := spec.AnsibleInventory{"_meta": {Hostvars: hostvars}}
@@ -106,7 +126,8 @@ func showAnsibleInventory(c *call, r state.Reader, at scope) (any, error) {
 			group := notInGroupName.ReplaceAllString(g.key+"_"+g.value, "_")
 			term := model.Term(g.key, g.value)
 			if other, ok := terms[group]; ok && other != term {
-				return nil, model.Errorf(model.Conflict, "%s and %s would both be Ansible's group %s: rename one, or exclude it in q", other, term, group)
+				return nil, model.Errorf(model.Conflict,
+					"%s and %s would both be Ansible's group %s: rename one, or exclude it in q", other, term, group)
 			}
 			terms[group] = term
 			inventory[group] = spec.AnsibleGroup{Hosts: append(inventory[group].Hosts, name)}
@@ -139,7 +160,9 @@ func ansibleVariables(org string, h *model.HostSummary) map[string]any {
 		labels[key] = ansibleLiteral(value)
 	}
 	vars := map[string]any{
-		"ansible_host": spec.JoinSSHName(org, h.Environment, h.Name) + spec.SSHSuffix, "muster_applications": applications, "muster_labels": labels,
+		"ansible_host":        spec.JoinSSHName(org, h.Environment, h.Name) + spec.SSHSuffix,
+		"muster_applications": applications,
+		"muster_labels":       labels,
 	}
 	for name, value := range hostProperties(org, h) {
 		vars["muster_"+name] = ansibleLiteral(value)
@@ -147,8 +170,8 @@ func ansibleVariables(org string, h *model.HostSummary) map[string]any {
 	return vars
 }
 
-// ansibleLiteral marks a string so that Ansible does not evaluate it as a template. A machine chooses its own name and facts, and could
-// otherwise run commands where Ansible runs.
+// ansibleLiteral marks a string so that Ansible does not evaluate it as a template. A machine chooses its own name and
+// facts, and could otherwise run commands where Ansible runs.
 func ansibleLiteral(s string) any {
 	if plainForAnsible.MatchString(s) {
 		return s

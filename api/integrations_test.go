@@ -23,7 +23,11 @@ func TestPrometheusGetsHostsWithValidAddresses(t *testing.T) {
 		t.Fatalf("the targets are %v", list)
 	}
 	for name, want := range map[string]string{
-		"host": "web-00000.fra", "environment": "prod", "__meta_muster_label_example_org_zone": "a", "__meta_muster_applications": ",web,", "__meta_muster_os": "debian 12",
+		"host":                                 "web-00000.fra",
+		"environment":                          "prod",
+		"__meta_muster_label_example_org_zone": "a",
+		"__meta_muster_applications":           ",web,",
+		"__meta_muster_os":                     "debian 12",
 	} {
 		if got := list[0].Labels[name]; got != want {
 			t.Errorf("%s is %q, want %q", name, got, want)
@@ -36,7 +40,8 @@ func TestPrometheusGetsHostsWithValidAddresses(t *testing.T) {
 		{"GET", inAcme + "/hosts/_prometheus?port=0", "", 400, "1 to 65535"},
 		{"GET", inAcme + "/hosts/_prometheus?port=65536", "", 400, "1 to 65535"},
 	})
-	if a := f.raw("GET", inAcme+"/hosts/_prometheus?q=-name:wbe*", ""); !strings.Contains(a.header.Get(spec.HeaderWarning), "excludes no host") {
+	if a := f.raw("GET", inAcme+"/hosts/_prometheus?q=-name:wbe*",
+		""); !strings.Contains(a.header.Get(spec.HeaderWarning), "excludes no host") {
 		t.Errorf("a doubtful selector: %d with %v", a.status, a.header)
 	}
 }
@@ -49,17 +54,23 @@ func TestAnsibleGetsGroupsAndNoTemplates(t *testing.T) {
 	var inventory spec.AnsibleInventory
 	f.read(inAcme+"/hosts/_ansible?q=-app:cache", &inventory)
 	for group, want := range map[string]string{
-		"env_staging": "staging+a%20b staging+web-00004.ams", "app_db": "prod+db-00002.lon", "label_tier_db": "prod+db-00002.lon", "agent_none": "staging+a%20b", "app_cache": "",
+		"env_staging":   "staging+a%20b staging+web-00004.ams",
+		"app_db":        "prod+db-00002.lon",
+		"label_tier_db": "prod+db-00002.lon",
+		"agent_none":    "staging+a%20b",
+		"app_cache":     "",
 	} {
 		if got := strings.Join(inventory[group].Hosts, " "); got != want {
 			t.Errorf("%s has %q, want %q", group, got, want)
 		}
 	}
 	vars := inventory["_meta"].Hostvars["prod+web-00000.fra"]
-	if vars["ansible_host"] != "acme+prod+web-00000.fra.muster" || !reflect.DeepEqual(vars["muster_os"], map[string]any{"__ansible_unsafe": "{{ 6 * 7 }}"}) {
+	if vars["ansible_host"] != "acme+prod+web-00000.fra.muster" ||
+		!reflect.DeepEqual(vars["muster_os"], map[string]any{"__ansible_unsafe": "{{ 6 * 7 }}"}) {
 		t.Errorf("the variables are %v", vars)
 	}
-	if other := inventory["_meta"].Hostvars["prod+db-00002.lon"]; vars["muster_address"] != "" || other["muster_address"] != "10.0.0.3" {
+	if other := inventory["_meta"].Hostvars["prod+db-00002.lon"]; vars["muster_address"] != "" ||
+		other["muster_address"] != "10.0.0.3" {
 		t.Errorf("the addresses are %v and %v", vars["muster_address"], other["muster_address"])
 	}
 	f.play([]exchange{{"GET", inAcme + "/hosts/_ansible?q=name:none*", "", 200, `{"_meta":{"hostvars":{}}}`}})
@@ -83,10 +94,15 @@ func TestBearerTokenHasTheRightsOfItsKey(t *testing.T) {
 	s := newSite(t).seed()
 	s.do("POST", "/organizations/", `{"name": "rival"}`)
 	var key model.ApplicationKey
-	s.call(s.admin, client.Op{Name: "applicationkeys.create", Params: map[string]string{"org": "acme"}, Body: map[string]any{"name": "k", "method": "TOKEN", "group": "readonly"}}, &key)
+	s.call(s.admin, client.Op{
+		Name:   "applicationkeys.create",
+		Params: map[string]string{"org": "acme"},
+		Body:   map[string]any{"name": "k", "method": "TOKEN", "group": "readonly"},
+	}, &key)
 	expect := func(method, path, token string, status int) {
 		t.Helper()
-		if a := s.raw(method, path, "", "Authorization", "Bearer "+token); a.status != status || strings.Contains(a.body, key.Token) {
+		if a := s.raw(method, path, "", "Authorization", "Bearer "+token); a.status != status ||
+			strings.Contains(a.body, key.Token) {
 			t.Errorf("%s %s: %d %s, want %d", method, path, a.status, a.body, status)
 		}
 	}

@@ -33,7 +33,8 @@ func (s *site) startRun(hosts ...string) string {
 	return run.ID
 }
 
-// answer records a response of a host of acme. The response to a run gives the host an agent, and also has its value as an error.
+// answer records a response of a host of acme. The response to a run gives the host an agent, and also has its value as
+// an error.
 func (s *site) answer(run, host, command, value string) {
 	s.t.Helper()
 	s.update(func(tx *state.Tx) error {
@@ -77,7 +78,8 @@ func TestInventoryRoutes(t *testing.T) {
 		{"GET", packages + "?at=2001-01-01T00:00:00Z", "", 404, "versions 1 to 2 are kept"},
 		{"GET", packages + "?at=soon", "", 400, "neither the number"},
 		{"GET", packages + "/versions/?limit=1", "", 200, `"cursor"`},
-		{"GET", packages + "/diff?from=2001-01-01T00:00:00Z", "", 200, `[{"path":"curl","kind":"changed","from":"7.9","to":"7.10"},{"path":"old","kind":"removed","from":"1"}]`},
+		{"GET", packages + "/diff?from=2001-01-01T00:00:00Z", "", 200,
+			`[{"path":"curl","kind":"changed","from":"7.9","to":"7.10"},{"path":"old","kind":"removed","from":"1"}]`},
 		{"GET", packages + "/diff?other=db1", "", 200, `"from":"7.10","to":"1:7.9"`},
 		{"GET", o + "/inventory/packages/?name=cu*&older_than=7.10", "", 200, `"count":1,"items":[{"host":"db1"`},
 		{"GET", o + "/inventory/documents/?command=facts&path=memtotal", "", 200, `"value":4294967296`},
@@ -89,8 +91,10 @@ func TestInventoryRoutes(t *testing.T) {
 		{"GET", o + "/audit/", "", 200, `"ps"`},
 		{"PUT", o + "/inventory/runs/" + run + "/_cancel", "", 200, "canceled"},
 		{"PUT", o + "/inventory/runs/" + run + "/_cancel", "", 409, "already"},
-		{"PUT", o + "/inventory/designs/", `{"designs": [{"name": "d", "views": {"v": {"map": "function("}}}]}`, 400, "d/views/v/map.js"},
-		{"PUT", o + "/inventory/designs/", `{"designs": [{"name": "d", "views": {"v": {"map": "d => emit(d.packages.curl)", "reduce": "_count"}}}]}`, 200, ""},
+		{"PUT", o + "/inventory/designs/", `{"designs": [{"name": "d", "views": {"v": {"map": "function("}}}]}`,
+			400, "d/views/v/map.js"},
+		{"PUT", o + "/inventory/designs/",
+			`{"designs": [{"name": "d", "views": {"v": {"map": "d => emit(d.packages.curl)", "reduce": "_count"}}}]}`, 200, ""},
 		{"GET", o + "/inventory/designs/d/views/v?group=true&limit=1", "", 200, `"rows":[{"key":"1:7.9","value":1}]`},
 		{"DELETE", o + "/inventory/designs/d", "", 204, ""},
 		{"DELETE", packages, "", 204, ""},
@@ -112,7 +116,8 @@ func TestInventoryShowsOnlyWhatCallerMaySee(t *testing.T) {
 	w.answer("", "hidden1", "packages", `{"elsewhere":"1"}`)
 	w.person("dev", cheapHasher().Hash(callerPassword))
 	w.join("dev", model.GroupUsers, "acme/Dev") // web1 has secrets of the organization
-	if a := w.raw("POST", o+"/inventory/runs/", `{"command": "ps", "q": "name:hidden1"}`, "Authorization", basicAuth("dev", callerPassword)); !strings.Contains(a.body, "no host matches") {
+	if a := w.raw("POST", o+"/inventory/runs/", `{"command": "ps", "q": "name:hidden1"}`, "Authorization",
+		basicAuth("dev", callerPassword)); !strings.Contains(a.body, "no host matches") {
 		t.Errorf("a run on a hidden host: %d %s", a.status, a.body)
 	}
 	for path, hidden := range map[string]string{

@@ -19,16 +19,25 @@ func invitationEndpoints() map[string]endpoint {
 		"invitations.delete": acting(auth.Manage, noSecrets, func(c *call, tx *state.Tx, at scope) (any, error) {
 			return nil, account.DeleteInvitation(tx, at.org.ID, c.params["id"])
 		}),
-		"account.invitations.list": {secrets: noSecrets, read: withCaller(func(_ *call, r state.Reader, user *model.UserRow) (any, error) {
-			return list(account.InvitationsOfUser(r, user)), nil
-		})},
-		"account.invitations.accept": {secrets: noSecrets, write: withInvitation(func(tx *state.Tx, orgID string, user *model.UserRow) (any, error) {
-			left, err := account.AcceptInvitations(tx, orgID, user)
-			return list(left), err
-		})},
-		"account.invitations.decline": {secrets: noSecrets, write: withInvitation(func(tx *state.Tx, orgID string, user *model.UserRow) (any, error) {
-			return nil, account.DeclineInvitations(tx, orgID, user)
-		})},
+		"account.invitations.list": {
+			secrets: noSecrets,
+			read: withCaller(func(_ *call, r state.Reader, user *model.UserRow) (any, error) {
+				return list(account.InvitationsOfUser(r, user)), nil
+			}),
+		},
+		"account.invitations.accept": {
+			secrets: noSecrets,
+			write: withInvitation(func(tx *state.Tx, orgID string, user *model.UserRow) (any, error) {
+				left, err := account.AcceptInvitations(tx, orgID, user)
+				return list(left), err
+			}),
+		},
+		"account.invitations.decline": {
+			secrets: noSecrets,
+			write: withInvitation(func(tx *state.Tx, orgID string, user *model.UserRow) (any, error) {
+				return nil, account.DeclineInvitations(tx, orgID, user)
+			}),
+		},
 	}
 }
 

@@ -8,12 +8,21 @@ import (
 	"github.com/muster-hq/muster/api/client"
 )
 
-// Administrators of an organization cannot find out who has an account, or anything about its owner, until the invitation is accepted.
+// Administrators of an organization cannot find out who has an account, or anything about its owner, until the
+// invitation is accepted.
 func TestInvitationRevealsNothingUntilAccepted(t *testing.T) {
 	t.Parallel()
 	s := newSite(t).seed()
 	s.user("boss", "admin", "acme")
-	s.call(s.admin, client.Op{Name: "users.create", Body: map[string]any{"username": "evelyn", "password": "evelyn-password", "fullname": "Eve L. Yn", "email": "private@example.org"}}, nil)
+	s.call(s.admin, client.Op{
+		Name: "users.create",
+		Body: map[string]any{
+			"username": "evelyn",
+			"password": "evelyn-password",
+			"fullname": "Eve L. Yn",
+			"email":    "private@example.org",
+		},
+	}, nil)
 	as := func(user, method, path, body string, want int) string {
 		t.Helper()
 		a := s.raw(method, path, body, "Authorization", basicAuth(user, user+"-password"))
@@ -58,7 +67,8 @@ func TestInvitationRevealsNothingUntilAccepted(t *testing.T) {
 	}
 	invite("evelyn")
 	private := func(text string) bool { return strings.Contains(text, "private@") || strings.Contains(text, "Eve L.") }
-	if list := as("boss", "GET", acme+"/invitations/", "", 200); private(list + known + as("boss", "GET", acme+"/audit/", "", 200)) {
+	if list := as("boss", "GET", acme+"/invitations/", "",
+		200); private(list + known + as("boss", "GET", acme+"/audit/", "", 200)) {
 		t.Errorf("an invitation reveals its user: %s", list)
 	}
 	as("evelyn", "GET", acme, "", 404)
@@ -68,7 +78,8 @@ func TestInvitationRevealsNothingUntilAccepted(t *testing.T) {
 	if list := as("boss", "GET", acme+"/invitations/", "", 200); strings.Contains(list, "evelyn") {
 		t.Errorf("after declining: %s", list)
 	}
-	if log := as("boss", "GET", acme+"/audit/", "", 200); private(log) || !strings.Contains(log, "account.invitations.decline") {
+	if log := as("boss", "GET", acme+"/audit/", "", 200); private(log) ||
+		!strings.Contains(log, "account.invitations.decline") {
 		t.Errorf("the audit log after declining: %s", log)
 	}
 
@@ -90,9 +101,13 @@ func TestApplicationKeyCannotAddUsersLikeSiteAdministrator(t *testing.T) {
 	s := newSite(t).seed()
 	s.user("eve", "", "")
 	var key struct{ Token string }
-	s.call(s.admin, client.Op{Name: "applicationkeys.create", Params: map[string]string{"org": "acme"},
-		Body: map[string]any{"name": "admin", "method": "TOKEN", "group": "admin"}}, &key)
-	a := s.raw("PUT", "/organizations/acme/groups/users", `{"users": [{"username": "eve"}]}`, "Authorization", "", "X-ComodIT-AppKey", key.Token)
+	s.call(s.admin, client.Op{
+		Name:   "applicationkeys.create",
+		Params: map[string]string{"org": "acme"},
+		Body:   map[string]any{"name": "admin", "method": "TOKEN", "group": "admin"},
+	}, &key)
+	a := s.raw("PUT", "/organizations/acme/groups/users", `{"users": [{"username": "eve"}]}`,
+		"Authorization", "", "X-ComodIT-AppKey", key.Token)
 	if a.status != 200 || !strings.Contains(a.body, `"invited":true`) {
 		t.Errorf("%d %s", a.status, a.body)
 	}

@@ -30,7 +30,16 @@ type names map[string]string
 
 // commonNames returns the names that are the same in every organization.
 func commonNames() names {
-	return names{"group": "admin", "type": "files", "coll": "hosts", "sensor": "cpu", "flavor": "debian", "link": "links", "status": "done", "K": "applications"}
+	return names{
+		"group":  "admin",
+		"type":   "files",
+		"coll":   "hosts",
+		"sensor": "cpu",
+		"flavor": "debian",
+		"link":   "links",
+		"status": "done",
+		"K":      "applications",
+	}
 }
 
 // testCaller is a caller with its credentials.
@@ -49,26 +58,99 @@ type twoOrganizations struct {
 	acme, ours names
 	callers    []testCaller
 
-	// exhaustive makes tests try all combinations of routes with callers or inputs. Otherwise each route gets a sample of them.
+	// exhaustive makes tests try all combinations of routes with callers or inputs. Otherwise each route gets a sample of
+	// them.
 	exhaustive bool
 }
 
 func newTwoOrganizations(t testing.TB) *twoOrganizations {
 	t.Helper()
-	s := newSite(t, func(c *api.Config) { c.Log = newLog() }, withConsoles, withSessions(t), withAgents(&fakeAgents{files: map[string]string{"/etc/motd": "hello"}}))
+	s := newSite(t, func(c *api.Config) { c.Log = newLog() }, withConsoles, withSessions(t),
+		withAgents(&fakeAgents{files: map[string]string{"/etc/motd": "hello"}}))
 	w := &twoOrganizations{site: s, handler: s.server.Config.Handler}
-	w.ours = names{"org": "rival", "organization": "rival", "env": "Lab", "host": "box1", "app": "tool", "plat": "mill", "dist": "bsd1", "hg": "few", "orch": "plan", "hook": "bell", "role": "own set",
-		"chan": "talk", "file": "own file", "param": "own param", "handler": "own do", "key": "own key", "mod": "own mod", "git": "own git", "svc": "ownsvc",
-		"pkg": "ownpkg", "job": "own job", "tree": "own tree", "num": "0", "pipe": "own line", "stage": "own part", "step": "own call", "ctx": "-", "uuid": "-", "id": "-", "name": "-", "token": "-", "rollout": "-"}
-	w.acme = names{"org": "acme", "organization": "acme", "env": "Dev", "host": "web1", "app": "web", "plat": "cloud", "dist": "os", "hg": "all", "orch": "roll", "hook": "hook", "role": "fronts",
-		"chan": "chat", "file": "site.conf", "param": "Listen port", "handler": "reload", "key": "port", "mod": "nodejs", "git": "site", "svc": "nginx",
-		"pkg": "nginx", "job": "nightly", "tree": "pages", "num": "1", "pipe": "release", "stage": "first", "step": "tell", "uuid": "node-exporter", "id": "identity",
-		"name": "rene", "token": "tokens", "host.compliance.show:id": "site.conf", "host.compliance.delete:id": "site.conf"}
+	w.ours = names{
+		"org":          "rival",
+		"organization": "rival",
+		"env":          "Lab",
+		"host":         "box1",
+		"app":          "tool",
+		"plat":         "mill",
+		"dist":         "bsd1",
+		"hg":           "few",
+		"orch":         "plan",
+		"hook":         "bell",
+		"role":         "own set",
+		"chan":         "talk",
+		"file":         "own file",
+		"param":        "own param",
+		"handler":      "own do",
+		"key":          "own key",
+
+		"mod":   "own mod",
+		"git":   "own git",
+		"svc":   "ownsvc",
+		"pkg":   "ownpkg",
+		"job":   "own job",
+		"tree":  "own tree",
+		"num":   "0",
+		"pipe":  "own line",
+		"stage": "own part",
+
+		"step":    "own call",
+		"ctx":     "-",
+		"uuid":    "-",
+		"id":      "-",
+		"name":    "-",
+		"token":   "-",
+		"rollout": "-",
+	}
+	w.acme = names{
+		"org":          "acme",
+		"organization": "acme",
+		"env":          "Dev",
+		"host":         "web1",
+		"app":          "web",
+		"plat":         "cloud",
+		"dist":         "os",
+		"hg":           "all",
+		"orch":         "roll",
+		"hook":         "hook",
+		"role":         "fronts",
+		"chan":         "chat",
+		"file":         "site.conf",
+		"param":        "Listen port",
+		"handler":      "reload",
+		"key":          "port",
+
+		"mod":   "nodejs",
+		"git":   "site",
+		"svc":   "nginx",
+		"pkg":   "nginx",
+		"job":   "nightly",
+		"tree":  "pages",
+		"num":   "1",
+		"pipe":  "release",
+		"stage": "first",
+
+		"step":                      "tell",
+		"uuid":                      "node-exporter",
+		"id":                        "identity",
+		"name":                      "rene",
+		"token":                     "tokens",
+		"host.compliance.show:id":   "site.conf",
+		"host.compliance.delete:id": "site.conf",
+	}
 	s.seed()
 	s.seedTypes()
 	s.seedRoutes("acme", "Dev", "web1", "web")
 	w.acme["rollout"] = s.raw("PUT", web1+"/applications/web/services/nginx/_restart", "").header.Get(spec.HeaderRollout)
-	s.play([]exchange{{"POST", "/organizations/acme/jobs/", `{"name": "nightly", "action": "STOP_HOST", "input": "organizations/acme/environments/Dev/hosts/web1"}`, 201, ""}})
+	s.play([]exchange{{
+		"POST",
+		"/organizations/acme/jobs/",
+		`{"name": "nightly", "action": "STOP_HOST", "input": "organizations/acme/environments/Dev/hosts/web1"}`,
+		201,
+		"",
+	}})
 	s.play([]exchange{{"POST", copies, `{"published": "node-exporter"}`, 201, ""}})
 	maps.Copy(w.acme, s.seedRuns())
 	w.acme["request"] = s.seedRequest()
@@ -90,13 +172,22 @@ func (s *site) seedRoutes(org, env, host, app string) {
 	s.play([]exchange{
 		{"PUT", o + "/applications/" + app, `{"trees": [{"name": "pages", "path": "/srv/pages"}]}`, 200, ""},
 		{"POST", h + "/applications/", `{"application": "` + app + `"}`, 201, ""},
-		{"PUT", h + "/applications/" + app + "/services/nginx/_restart", "", 200, ""}, // change 1; the other organization's host only has change 0
+		// change 1; the other organization's host only has change 0
+		{"PUT", h + "/applications/" + app + "/services/nginx/_restart", "", 200, ""},
 		{"POST", o + "/applicationkeys/", `{"name": "port", "method": "TOKEN", "group": "users"}`, 201, ""},
 		{"POST", o + "/orchestrations/roll/handlers/", `{"name": "reload", "triggers": ["port"]}`, 201, ""},
 	})
-	for _, owner := range []string{o, o + "/environments/" + env, h, h + "/applications/" + app, h + "/platform", h + "/distribution",
-		o + "/platforms/cloud", o + "/distributions/os", o + "/hostgroups/all", o + "/roles/fronts"} {
-		s.play([]exchange{{"POST", owner + "/settings/?trigger_application_handler=false&trigger_orchestration_handler=false", `{"key": "port", "value": "8080"}`, 201, ""}})
+	for _, owner := range []string{
+		o, o + "/environments/" + env, h, h + "/applications/" + app, h + "/platform", h + "/distribution",
+		o + "/platforms/cloud", o + "/distributions/os", o + "/hostgroups/all", o + "/roles/fronts",
+	} {
+		s.play([]exchange{{
+			"POST",
+			owner + "/settings/?trigger_application_handler=false&trigger_orchestration_handler=false",
+			`{"key": "port", "value": "8080"}`,
+			201,
+			"",
+		}})
 	}
 	for _, kit := range []string{o + "/platforms/cloud", o + "/distributions/os"} {
 		s.play([]exchange{
@@ -118,11 +209,16 @@ func (s *site) seedRoutes(org, env, host, app string) {
 		if err != nil {
 			return err
 		}
-		if err := agents.PutCompliance(tx, row.ID, origin, json.RawMessage(`{"present":true}`), json.RawMessage(`{"present":false}`)); err != nil {
+		if err := agents.PutCompliance(tx, row.ID, origin, json.RawMessage(`{"present":true}`),
+			json.RawMessage(`{"present":false}`)); err != nil {
 			return err
 		}
-		for _, other := range []model.Origin{{Application: app, Type: "services", Name: "nginx"}, {Application: app, Type: "packages", Name: "nginx"}} {
-			if err := agents.PutCompliance(tx, row.ID, other, json.RawMessage(`{"running":true}`), json.RawMessage(`{"running":false}`)); err != nil {
+		for _, other := range []model.Origin{
+			{Application: app, Type: "services", Name: "nginx"},
+			{Application: app, Type: "packages", Name: "nginx"},
+		} {
+			if err := agents.PutCompliance(tx, row.ID, other, json.RawMessage(`{"running":true}`),
+				json.RawMessage(`{"running":false}`)); err != nil {
 				return err
 			}
 		}
@@ -138,7 +234,8 @@ func (w *twoOrganizations) seedRival() {
 	w.play([]exchange{
 		{"POST", "/organizations/", `{"name": "rival"}`, 201, ""},
 		{"POST", o + "/environments/", `{"name": "Lab"}`, 201, ""},
-		{"POST", o + "/platforms/", `{"name": "mill", "driver": {"className": "x"}, "files": [{"name": "own file"}]}`, 201, ""},
+		{"POST", o + "/platforms/",
+			`{"name": "mill", "driver": {"className": "x"}, "files": [{"name": "own file"}]}`, 201, ""},
 		{"POST", o + "/distributions/", `{"name": "bsd1", "files": [{"name": "own file"}]}`, 201, ""},
 		{"POST", o + "/applications/", `{"name": "tool", "packages": [{"name": "ownpkg"}], "services": [{"name": "ownsvc"}],
 			"files": [{"name": "own file", "path": "/etc/x"}], "handlers": [{"name": "own do", "on": ["own key"], "do": []}]}`, 201, ""},
@@ -148,11 +245,14 @@ func (w *twoOrganizations) seedRival() {
 		{"POST", h + "/platform/", `{"platform": "mill"}`, 201, ""},
 		{"POST", h + "/distribution/", `{"distribution": "bsd1"}`, 201, ""},
 		{"POST", h + "/applications/", `{"application": "tool"}`, 201, ""},
-		{"POST", o + "/hostgroups/", `{"name": "few", "hosts": [{"position": 0, "environment": "Lab", "host": "box1"}]}`, 201, ""},
+		{"POST", o + "/hostgroups/",
+			`{"name": "few", "hosts": [{"position": 0, "environment": "Lab", "host": "box1"}]}`, 201, ""},
 		{"POST", o + "/orchestrations/", `{"name": "plan", "applicationsOperations": [], "orderedHostGroup": []}`, 201, ""},
 		{"POST", o + "/roles/", `{"name": "own set", "q": "box*"}`, 201, ""},
 		{"POST", o + "/webhooks/", `{"name": "bell", "serverName": "example.org", "path": "/"}`, 201, ""},
-		{"POST", o + "/pipelines/", `{"name": "own line", "stages": [{"name": "own part", "steps": [{"name": "own call", "webhook": "bell"}]}]}`, 201, ""},
+		{"POST", o + "/pipelines/",
+			`{"name": "own line", "stages": [{"name": "own part", "steps": [{"name": "own call", "webhook": "bell"}]}]}`,
+			201, ""},
 		{"POST", o + "/notifications/", `{"channel": "talk", "value": "{}"}`, 201, ""},
 		{"GET", h, "", 200, `"applications":["tool"]`},
 		{"POST", "/organizations/acme/environments/", `{"name": "Side"}`, 201, ""},
@@ -161,8 +261,8 @@ func (w *twoOrganizations) seedRival() {
 	})
 }
 
-// people returns all callers: every group at every level of the other organization, keys for each group, a session, users without
-// groups, and users of acme whose rights do not include the requested object.
+// people returns all callers: every group at every level of the other organization, keys for each group, a session,
+// users without groups, and users of acme whose rights do not include the requested object.
 func (w *twoOrganizations) people() []testCaller {
 	w.t.Helper()
 	basic := func(name string) []string { return []string{"Authorization", basicAuth(name, callerPassword)} }
@@ -170,9 +270,15 @@ func (w *twoOrganizations) people() []testCaller {
 	hash := cheapHasher().Hash(callerPassword)
 	w.person("nogroup", hash)
 	list = append(list, testCaller{role: "a user without a group", headers: basic("nogroup")})
-	w.play([]exchange{{"POST", "/users/", `{"username": "root2", "password": "` + callerPassword + `", "admin": true}`, 201, `"admin":true`}})
+	w.play([]exchange{{
+		"POST", "/users/", `{"username": "root2", "password": "` + callerPassword + `", "admin": true}`, 201, `"admin":true`,
+	}})
 	list = append(list, testCaller{role: "an administrator of the site", headers: basic("root2"), site: true})
-	for _, at := range []struct{ where, level string }{{"rival", "organization"}, {"rival/Lab", "environment"}, {"rival/Lab/box1", "host"}} {
+	for _, at := range []struct{ where, level string }{
+		{"rival", "organization"},
+		{"rival/Lab", "environment"},
+		{"rival/Lab/box1", "host"},
+	} {
 		for _, group := range append(rightsGroups(), model.GroupNoAccess) {
 			name := "r-" + at.level + "-" + strings.ReplaceAll(group, " ", "")
 			w.person(name, hash)
@@ -184,7 +290,11 @@ func (w *twoOrganizations) people() []testCaller {
 			list = append(list, testCaller{role: group + " of an " + at.level + " of rival", headers: basic(name), org: org})
 		}
 	}
-	for _, at := range []struct{ where, blind string }{{"acme/Side", "env"}, {"acme/Side/web9", "env"}, {"acme/Dev/web2", "host"}} {
+	for _, at := range []struct{ where, blind string }{
+		{"acme/Side", "env"},
+		{"acme/Side/web9", "env"},
+		{"acme/Dev/web2", "host"},
+	} {
 		for _, group := range rightsGroups() {
 			name := "s-" + strings.ReplaceAll(at.where, "/", "-") + "-" + group
 			w.person(name, hash)
@@ -194,16 +304,27 @@ func (w *twoOrganizations) people() []testCaller {
 	}
 	for _, group := range rightsGroups() {
 		var key model.ApplicationKey
-		w.call(w.admin, client.Op{Name: "applicationkeys.create", Params: map[string]string{"org": "rival"},
-			Body: map[string]any{"name": "k-" + group, "method": "TOKEN", "group": group}}, &key)
-		list = append(list, testCaller{role: "key of " + group + " of rival", headers: []string{"Authorization", "", "X-ComodIT-AppKey", key.Token}, org: "rival"})
+		w.call(w.admin, client.Op{
+			Name:   "applicationkeys.create",
+			Params: map[string]string{"org": "rival"},
+			Body:   map[string]any{"name": "k-" + group, "method": "TOKEN", "group": group},
+		}, &key)
+		list = append(list, testCaller{
+			role:    "key of " + group + " of rival",
+			headers: []string{"Authorization", "", "X-ComodIT-AppKey", key.Token},
+			org:     "rival",
+		})
 	}
 	session := w.raw("POST", "/account/sessions/", "{}", basic("r-organization-admin")...)
 	var token struct{ Token string }
 	if err := json.Unmarshal([]byte(session.body), &token); err != nil || token.Token == "" {
 		w.t.Fatalf("a session: %d %s", session.status, session.body)
 	}
-	list = append(list, testCaller{role: "session of admin of rival", headers: []string{"Authorization", "", "X-Comodit-Jwttoken", token.Token}, org: "rival"})
+	list = append(list, testCaller{
+		role:    "session of admin of rival",
+		headers: []string{"Authorization", "", "X-Comodit-Jwttoken", token.Token},
+		org:     "rival",
+	})
 	w.identities()
 	return list
 }
@@ -255,7 +376,8 @@ func (w *twoOrganizations) identities() {
 	w.acme["invitations.delete:id"] = invited.Items[0].UUID
 }
 
-// settle lets each caller log in, and waits until the uses of keys and sessions are stored, so that later requests do not write them.
+// settle lets each caller log in, and waits until the uses of keys and sessions are stored, so that later requests do
+// not write them.
 func (w *twoOrganizations) settle(list []testCaller) {
 	w.t.Helper()
 	uses := 0
@@ -264,7 +386,8 @@ func (w *twoOrganizations) settle(list []testCaller) {
 			uses++
 		}
 		poll.Until(w.t, p.role+" to be known", func() bool {
-			return p.role == "anonymous" || (w.ask(p, "GET", "/organizations/", "").Code == http.StatusOK && w.rowsLeft()["lastuse"] >= uses)
+			return p.role == "anonymous" ||
+				(w.ask(p, "GET", "/organizations/", "").Code == http.StatusOK && w.rowsLeft()["lastuse"] >= uses)
 		})
 	}
 }
@@ -273,7 +396,9 @@ func (w *twoOrganizations) settle(list []testCaller) {
 func (w *twoOrganizations) ask(p testCaller, method, path, body string) *httptest.ResponseRecorder {
 	r := httptest.NewRequest(method, "/api"+path, strings.NewReader(body))
 	// Each caller has an address, since failed sign-ins from one address are slowed down.
-	r.RemoteAddr = fmt.Sprintf("192.0.2.%d:1234", 2+slices.IndexFunc(w.callers, func(c testCaller) bool { return c.role == p.role }))
+	r.RemoteAddr = fmt.Sprintf("192.0.2.%d:1234", 2+slices.IndexFunc(w.callers, func(c testCaller) bool {
+		return c.role == p.role
+	}))
 	r.Header.Set("Content-Type", "application/json")
 	for i := 0; i < len(p.headers); i += 2 {
 		if p.headers[i+1] != "" {

@@ -73,8 +73,8 @@ func (n names) value(r spec.Route, key string) (string, bool) {
 	return v, ok
 }
 
-// pairs returns the requests of a caller to a route. They have the other organization's name, or names of its objects within the
-// caller's own organization.
+// pairs returns the requests of a caller to a route. They have the other organization's name, or names of its objects
+// within the caller's own organization.
 func (w *twoOrganizations) pairs(r spec.Route, p testCaller) ([]pair, error) {
 	keys := placeholders(r.Pattern)
 	at := func(k int, foreign bool) (string, error) {
@@ -86,7 +86,8 @@ func (w *twoOrganizations) pairs(r spec.Route, p testCaller) ([]pair, error) {
 			}
 			v, ok := from.value(r, key)
 			if !ok {
-				return "", fmt.Errorf("%s %s has {%s}: give it a name in newTwoOrganizations, and make what it names there", r.Method, r.Pattern, key)
+				return "", fmt.Errorf("%s %s has {%s}: give it a name in newTwoOrganizations, and make what it names there",
+					r.Method, r.Pattern, key)
 			}
 			if i == k && !foreign {
 				v = absent(v)
@@ -173,7 +174,8 @@ func hidden(p testCaller, r spec.Route, status int) bool {
 	switch status {
 	case http.StatusNotFound:
 		return true
-	case http.StatusForbidden: // if the caller has some right at an outer level, or if there is no organization in the path
+	case http.StatusForbidden:
+		// If the caller has some right at an outer level, or if there is no organization in the path.
 		return p.org != "" || !strings.Contains(r.Pattern, "{org}")
 	case http.StatusUnauthorized:
 		return p.role == "anonymous"
@@ -183,8 +185,8 @@ func hidden(p testCaller, r spec.Route, status int) bool {
 	return false
 }
 
-// TestOrganizationsAreIsolated calls every route as every caller, for objects that the caller may not see and for objects that do
-// not exist. The responses must have the same status, headers and body, except for the name.
+// TestOrganizationsAreIsolated calls every route as every caller, for objects that the caller may not see and for
+// objects that do not exist. The responses must have the same status, headers and body, except for the name.
 func TestOrganizationsAreIsolated(t *testing.T) {
 	longSequence(t)
 	newTwoOrganizations(t).tryIsolation(t)
@@ -239,9 +241,11 @@ func (w *twoOrganizations) everyRoute(t *testing.T) {
 		}
 	}
 	if all := len(spec.Routes()) * len(w.callers); tried+known != all {
-		t.Errorf("%d routes times %d callers are %d, but %d were tried and %d are allowed", len(spec.Routes()), len(w.callers), all, tried, known)
+		t.Errorf("%d routes times %d callers are %d, but %d were tried and %d are allowed",
+			len(spec.Routes()), len(w.callers), all, tried, known)
 	}
-	t.Logf("%d routes times %d callers: %d tried with %d requests, %d where the caller may know", len(spec.Routes()), len(w.callers), tried, asked, known)
+	t.Logf("%d routes times %d callers: %d tried with %d requests, %d where the caller may know",
+		len(spec.Routes()), len(w.callers), tried, asked, known)
 }
 
 // askRoute sends a request with a body that the route accepts.
@@ -314,14 +318,19 @@ func (w *twoOrganizations) exists(t *testing.T) {
 		if a := w.ask(admin, r.Method, path, ""); r.Name == "platforms.dhcp.show" && a.Code == http.StatusConflict {
 			continue // it has found the platform, but this server has no drivers
 		} else if a.Code != http.StatusOK && a.Code != http.StatusUpgradeRequired {
-			t.Errorf("%s %s (%s): %d %s: make it in newTwoOrganizations", r.Method, spec.Path(r.Pattern, values), r.Name, a.Code, a.Body)
+			t.Errorf("%s %s (%s): %d %s: make it in newTwoOrganizations",
+				r.Method, spec.Path(r.Pattern, values), r.Name, a.Code, a.Body)
 		}
 	}
 }
 
 // references checks that a body cannot refer to objects of another organization.
 func (w *twoOrganizations) references(t *testing.T) {
-	eve := testCaller{role: "admin of rival", headers: []string{"Authorization", basicAuth("r-organization-admin", callerPassword)}, org: "rival"}
+	eve := testCaller{
+		role:    "admin of rival",
+		headers: []string{"Authorization", basicAuth("r-organization-admin", callerPassword)},
+		org:     "rival",
+	}
 	before := w.db.Local().Index()
 	lab := "/organizations/rival/environments/Lab"
 	for _, c := range []struct{ method, path, body, name string }{
@@ -332,11 +341,16 @@ func (w *twoOrganizations) references(t *testing.T) {
 		{"POST", lab + "/hosts/box1/applications/", `{"application": "%s"}`, "web"},
 		{"POST", lab + "/hosts/box1/platform/", `{"platform": "%s"}`, "cloud"},
 		{"POST", lab + "/hosts/box1/distribution/", `{"distribution": "%s"}`, "os"},
-		{"POST", "/organizations/rival/hostgroups/", `{"name": "n", "hosts": [{"position": 0, "organization": "acme", "environment": "%s", "host": "web1"}]}`, "Dev"},
-		{"POST", "/organizations/rival/orchestrations/", `{"name": "n", "applicationsOperations": [{"application": "%s", "handler": "reload", "position": 0}]}`, "web"},
-		{"POST", "/organizations/rival/pipelines/", `{"name": "n", "stages": [{"name": "s", "steps": [{"name": "t", "orchestration": "%s"}]}]}`, "roll"},
-		{"POST", "/organizations/rival/pipelines/", `{"name": "n", "stages": [{"name": "s", "steps": [{"name": "t", "webhook": "%s"}]}]}`, "hook"},
-		{"POST", "/organizations/rival/orchestrations/", `{"name": "n", "orderedHostGroup": [{"position": 0, "hostGroup": {"name": "%s"}}]}`, "all"},
+		{"POST", "/organizations/rival/hostgroups/",
+			`{"name": "n", "hosts": [{"position": 0, "organization": "acme", "environment": "%s", "host": "web1"}]}`, "Dev"},
+		{"POST", "/organizations/rival/orchestrations/",
+			`{"name": "n", "applicationsOperations": [{"application": "%s", "handler": "reload", "position": 0}]}`, "web"},
+		{"POST", "/organizations/rival/pipelines/",
+			`{"name": "n", "stages": [{"name": "s", "steps": [{"name": "t", "orchestration": "%s"}]}]}`, "roll"},
+		{"POST", "/organizations/rival/pipelines/",
+			`{"name": "n", "stages": [{"name": "s", "steps": [{"name": "t", "webhook": "%s"}]}]}`, "hook"},
+		{"POST", "/organizations/rival/orchestrations/",
+			`{"name": "n", "orderedHostGroup": [{"position": 0, "hostGroup": {"name": "%s"}}]}`, "all"},
 		{"PUT", "/organizations/rival", `{"name": "%s"}`, "acme"},
 	} {
 		there := w.ask(eve, c.method, c.path, fmt.Sprintf(c.body, c.name))
@@ -353,11 +367,13 @@ func (w *twoOrganizations) references(t *testing.T) {
 		t.Errorf("the index went from %d to %d", before, now)
 	}
 	// A link may have no target; one to another organization's setting has none.
-	link := w.ask(eve, "POST", "/organizations/rival/settings/", `{"key": "linked", "link": "organizations/acme/settings/port", "value": null}`)
+	link := w.ask(eve, "POST", "/organizations/rival/settings/",
+		`{"key": "linked", "link": "organizations/acme/settings/port", "value": null}`)
 	if link.Code != http.StatusCreated || strings.Contains(link.Body.String(), "8080") {
 		t.Errorf("a link: %d %s", link.Code, link.Body)
 	}
-	if a := w.ask(eve, "GET", lab+"/hosts/box1/applications/tool/origin-settings/linked", ""); strings.Contains(a.Body.String(), "8080") {
+	if a := w.ask(eve, "GET", lab+"/hosts/box1/applications/tool/origin-settings/linked",
+		""); strings.Contains(a.Body.String(), "8080") {
 		t.Errorf("where the link leads: %d %s", a.Code, a.Body)
 	}
 }
@@ -369,12 +385,20 @@ func TestOnlySiteNamesOrganizations(t *testing.T) {
 	s.call(s.admin, client.Op{Name: "organizations.create", Body: map[string]any{"name": "rival"}}, nil)
 	eve := s.user("eve", "admin", "rival")
 	for _, name := range []string{"acme", "free"} {
-		err := eve.Call(t.Context(), client.Op{Name: "organizations.update", Params: map[string]string{"org": "rival"}, Body: map[string]any{"name": name}}, nil)
+		err := eve.Call(t.Context(), client.Op{
+			Name:   "organizations.update",
+			Params: map[string]string{"org": "rival"},
+			Body:   map[string]any{"name": name},
+		}, nil)
 		if model.CodeOf(err) != model.Forbidden {
 			t.Errorf("rename to %s: %v", name, err)
 		}
 	}
-	if err := eve.Call(t.Context(), client.Op{Name: "organizations.update", Params: map[string]string{"org": "rival"}, Body: map[string]any{"name": "rival", "description": "d"}}, nil); err != nil {
+	if err := eve.Call(t.Context(), client.Op{
+		Name:   "organizations.update",
+		Params: map[string]string{"org": "rival"},
+		Body:   map[string]any{"name": "rival", "description": "d"},
+	}, nil); err != nil {
 		t.Errorf("an update without another name: %v", err)
 	}
 }

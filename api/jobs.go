@@ -35,7 +35,8 @@ func callerOfActor(r state.Reader, m model.JobActor) (caller, bool) {
 	return caller{}, false
 }
 
-// scopeOfActor returns the current rights of a job's actor. A user that was deleted, or a key that has expired, has none.
+// scopeOfActor returns the current rights of a job's actor. A user that was deleted, or a key that has expired, has
+// none.
 func scopeOfActor(r state.Reader, m model.JobActor, orgID string) (at scope, ok bool) {
 	c, exists := callerOfActor(r, m)
 	org, ok := state.Get[model.OrganizationRow](r, orgID)
@@ -63,14 +64,19 @@ func JobWorld(actions rollout.World, hosts *fleet.Index) jobs.World {
 	}
 }
 
-// compareActors implements jobs.World.Compare. Roles differ only where one of the two is in a group, and no action needs more than User.
+// compareActors implements jobs.World.Compare. Roles differ only where one of the two is in a group, and no action
+// needs more than User.
 func compareActors(r state.Reader, orgID string, editor, actor model.JobActor) jobs.Comparison {
 	own, _ := scopeOfActor(r, editor, orgID)
 	other, _ := scopeOfActor(r, actor, orgID)
 	covers := func(envID, hostID string) bool {
 		return own.grants.role(envID, hostID) >= min(other.grants.role(envID, hostID), auth.User)
 	}
-	c := jobs.Comparison{Orphaned: !other.grants.role("", "").May(auth.Operate), Admin: own.grants.role("", "") == auth.Admin, Covers: covers("", "")}
+	c := jobs.Comparison{
+		Orphaned: !other.grants.role("", "").May(auth.Operate),
+		Admin:    own.grants.role("", "") == auth.Admin,
+		Covers:   covers("", ""),
+	}
 	for _, g := range []grants{own.grants, other.grants} {
 		for id := range g.groups {
 			if envID, isHost := g.hosts[id]; isHost {
@@ -87,7 +93,9 @@ func compareActors(r state.Reader, orgID string, editor, actor model.JobActor) j
 func selectForJob(tx *state.Tx, index *fleet.Index, req jobs.Request) (out jobs.Selection, err error) {
 	at, ok := scopeOfActor(tx, req.Actor, req.OrgID)
 	if !ok {
-		return out, model.Errorf(model.Forbidden, "%s has no rights in the organization any more: an administrator can save the job again to take it over", req.Actor.Name)
+		return out, model.Errorf(model.Forbidden,
+			"%s has no rights in the organization any more: an administrator can save the job again to take it over",
+			req.Actor.Name)
 	}
 	view := tx.Before()
 	selected, err := index.Get(view, req.OrgID).Select(req.Q, at.fleetAccess(view, at.sees(view, false)))
@@ -95,8 +103,10 @@ func selectForJob(tx *state.Tx, index *fleet.Index, req jobs.Request) (out jobs.
 		return out, err
 	}
 	if selected.Unsafe {
-		return out, model.Errorf(model.Invalid, "q has bare words, which match parts of names, or an exclusion that may miss its hosts%s. "+
-			"Nobody can confirm that when a job runs: write terms like name:web*, and exclude only hosts that exist", inParentheses(selected.Warnings))
+		return out, model.Errorf(model.Invalid,
+			"q has bare words, which match parts of names, or an exclusion that may miss its hosts%s. "+
+				"Nobody can confirm that when a job runs: write terms like name:web*, and exclude only hosts that exist",
+			inParentheses(selected.Warnings))
 	}
 	selected.SortByName()
 	for _, h := range selected.Hosts {
@@ -116,8 +126,10 @@ func (c *call) jobWorld() jobs.World { return JobWorld(c.world(), c.srv.cfg.Flee
 
 func jobEndpoints() map[string]endpoint {
 	all := objects[model.JobRow, model.Job, *model.JobRow]{
-		read: auth.Read, change: auth.Operate, secrets: noSecrets,
-		doc: func(_ *call, r state.Reader, _ scope, row *model.JobRow) model.Job { return jobs.Doc(r, row) },
+		read:    auth.Read,
+		change:  auth.Operate,
+		secrets: noSecrets,
+		doc:     func(_ *call, r state.Reader, _ scope, row *model.JobRow) model.Job { return jobs.Doc(r, row) },
 		create: func(c *call, tx *state.Tx, at scope, doc model.Job) (*model.JobRow, error) {
 			j, err := jobs.Create(tx, at.org.ID, doc, c.caller.jobActor())
 			return c.checkedJob(tx, j, err)
@@ -188,8 +200,8 @@ func runJob(c *call, tx *state.Tx, at scope) (any, error) {
 	return spec.JobResult{Done: true}, err
 }
 
-// awaitJob waits until the job's changes are processed, if the caller asked for that (contract section 2.1, wait). For a job with a
-// selector it returns the state of the rollout.
+// awaitJob waits until the job's changes are processed, if the caller asked for that (contract section 2.1, wait). For
+// a job with a selector it returns the state of the rollout.
 func awaitJob(c *call) (any, error) {
 	if c.skipped {
 		return spec.JobResult{Done: true, Result: model.RolloutSkipped}, nil

@@ -43,7 +43,8 @@ func TestJobStopsAtItsLimitOfFailures(t *testing.T) {
 	t.Parallel()
 	w := newWaveSite(t, 4)
 	w.Failing = []string{"h00", "h01"}
-	w.write("POST", acmeJobs, `{"name": "j", "q": "name:h*", "batch": "1", "maxFailures": 2, "canary": "h03", `+restartNginx+`}`)
+	w.write("POST", acmeJobs,
+		`{"name": "j", "q": "name:h*", "batch": "1", "maxFailures": 2, "canary": "h03", `+restartNginx+`}`)
 	w.expect(w.write("PUT", acmeJobs+"j/_run", ""), "stopped", model.RolloutCounts{Succeeded: 1, Failed: 2, Pending: 1})
 }
 
@@ -78,8 +79,17 @@ func TestJobRunsEveryAction(t *testing.T) {
 	w := newWaveSite(t, 1, withMachines)
 	w.write("POST", inAcme+"/environments/", `{"name": "Prod"}`)
 	values := map[string]string{
-		"application": `"web"`, "key": `"port"`, "value": `"81"`, "environment": `"Prod"`, "labels": `{"a": "b"}`, "handler": `"reload"`,
-		"name": `"nginx"`, "resource": `"applications/web/files/site.conf"`, "reason": `"a test"`, "for": `"1h"`, "argv": `["true"]`,
+		"application": `"web"`,
+		"key":         `"port"`,
+		"value":       `"81"`,
+		"environment": `"Prod"`,
+		"labels":      `{"a": "b"}`,
+		"handler":     `"reload"`,
+		"name":        `"nginx"`,
+		"resource":    `"applications/web/files/site.conf"`,
+		"reason":      `"a test"`,
+		"for":         `"1h"`,
+		"argv":        `["true"]`,
 	}
 	for _, action := range rollout.Definitions() {
 		var arguments []string
@@ -90,7 +100,8 @@ func TestJobRunsEveryAction(t *testing.T) {
 				arguments = append(arguments, fmt.Sprintf("%q: %s", a.Name, values[a.Name]))
 			}
 		}
-		w.write("POST", acmeJobs, fmt.Sprintf(`{"name": %[1]q, "action": %[1]q, "q": "name:h*", "arguments": {%s}}`, action.Name, strings.Join(arguments, ",")))
+		w.write("POST", acmeJobs, fmt.Sprintf(`{"name": %[1]q, "action": %[1]q, "q": "name:h*", "arguments": {%s}}`,
+			action.Name, strings.Join(arguments, ",")))
 		w.play([]exchange{{"GET", inAcme + "/actions/", "", 200, `"name":"` + action.Name + `"`}})
 		w.play([]exchange{{"GET", w.write("PUT", acmeJobs+action.Name+"/_run", ""), "", 200, `"query":"name:h*"`}})
 	}
@@ -99,7 +110,8 @@ func TestJobRunsEveryAction(t *testing.T) {
 func TestBadJobsAreRefusedAtCreation(t *testing.T) {
 	t.Parallel()
 	w := newWaveSite(t, 2)
-	w.write("POST", waveEnv+"/hosts/h00/settings/", `{"key": "own", "value": "x", "schema": {"type": "string", "secret": true}}`)
+	w.write("POST", waveEnv+"/hosts/h00/settings/",
+		`{"key": "own", "value": "x", "schema": {"type": "string", "secret": true}}`)
 	before := w.db.Local().Index()
 	const reapply = `"action": "reapply", "q": "*", `
 	for fields, want := range map[string]string{
@@ -151,7 +163,8 @@ func TestJobOnASelectionHasOnlyTheRightsOfItsActor(t *testing.T) {
 	w.join("ann", "readonly", "acme/Prod")
 	ask := func(method, path, body string, status int, want string) {
 		t.Helper()
-		if a := w.raw(method, path, body, "Authorization", basicAuth("ann", "ann-password")); a.status != status || !strings.Contains(a.body, want) {
+		if a := w.raw(method, path, body, "Authorization", basicAuth("ann", "ann-password")); a.status != status ||
+			!strings.Contains(a.body, want) {
 			t.Errorf("%s %s %s: %d %s", method, path, body, a.status, a.body)
 		}
 	}
@@ -159,7 +172,8 @@ func TestJobOnASelectionHasOnlyTheRightsOfItsActor(t *testing.T) {
 	ask("POST", acmeJobs, label+`"q": "name:h*"}`, 403, "1 of the 2 hosts")
 	ask("POST", acmeJobs, label+`"q": "name:h00", "canary": "h02"}`, 400, "there is no host")
 	ask("POST", acmeJobs, label+`"q": "name:h00", "canary": "h77"}`, 400, "there is no host")
-	ask("POST", acmeJobs, `{"name": "j", "action": "move", "arguments": {"environment": "Prod"}, "q": "name:h00"}`, 403, "")
+	ask("POST", acmeJobs,
+		`{"name": "j", "action": "move", "arguments": {"environment": "Prod"}, "q": "name:h00"}`, 403, "")
 	ask("POST", acmeJobs, label+`"q": "name:h00,h02,h77"}`, 201, "")
 	ask("PUT", acmeJobs+"j", `{"q": "name:h01"}`, 403, "")
 	w.runDueJobs()
@@ -192,7 +206,8 @@ func TestJobKeepsItsRightsWhenOthersEditIt(t *testing.T) {
 	}
 	as := func(user, method, path, body string, status int, want string) {
 		t.Helper()
-		if a := w.raw(method, path, body, "Authorization", basicAuth(user, user+"-password")); a.status != status || !strings.Contains(a.body, want) {
+		if a := w.raw(method, path, body, "Authorization", basicAuth(user, user+"-password")); a.status != status ||
+			!strings.Contains(a.body, want) {
 			t.Errorf("%s: %s %s %s: %d %s", user, method, path, body, a.status, a.body)
 		}
 	}

@@ -20,7 +20,8 @@ func coreJobCases() []exchange {
 			201, `"operation":{"desciption":"NONE","operation":"NONE"}`},
 		{"GET", jobs, "", 200, `"organization":"acme"`},
 		{"GET", jobs + "clean%20up" + clientFlags, "", 200, `"enabled":"true"`},
-		{"PUT", jobs + "clean%20up?force=False", `{"name": "clean up", "description": "e", "cron": "0 5 * * mon"}`, 200, `"cron":"0 5 * * mon"`},
+		{"PUT", jobs + "clean%20up?force=False", `{"name": "clean up", "description": "e", "cron": "0 5 * * mon"}`,
+			200, `"cron":"0 5 * * mon"`},
 		{"PUT", jobs + "clean%20up//_run?wait=True", "", 200, ""},
 		{"GET", inAcme + "/other/", "", 200, `"message":"job clean up: `},
 		{"GET", inAcme + "/environments/Dev/hosts/doomed" + clientFlags, "", 404, `{"error":["`},
@@ -37,7 +38,8 @@ func TestJobsDoNotExtendRights(t *testing.T) {
 	s.join("ben", "no access", "acme/Dev")
 	ben := []string{"Authorization", basicAuth("ben", "ben-password")}
 	make := func(name, host string) {
-		a := s.raw("POST", inAcme+"/jobs/", `{"name": "`+name+`", "action": "DELETE_INSTANCE", "input": "organizations/acme/environments/Dev/hosts/`+host+`"}`, ben...)
+		a := s.raw("POST", inAcme+"/jobs/", `{"name": "`+name+
+			`", "action": "DELETE_INSTANCE", "input": "organizations/acme/environments/Dev/hosts/`+host+`"}`, ben...)
 		if a.status != http.StatusCreated {
 			t.Fatalf("ben's job: %d %s", a.status, a.body)
 		}
@@ -46,10 +48,15 @@ func TestJobsDoNotExtendRights(t *testing.T) {
 	make("absent", "web9")
 	hidden := s.raw("PUT", inAcme+"/jobs/hidden/_run", "", ben...)
 	absent := s.raw("PUT", inAcme+"/jobs/absent/_run", "", ben...)
-	if hidden.status != http.StatusConflict || strings.NewReplacer("web1", "web9", "hidden", "absent").Replace(hidden.errors(t)) != absent.errors(t) {
+	if hidden.status != http.StatusConflict ||
+		strings.NewReplacer("web1", "web9", "hidden", "absent").Replace(hidden.errors(t)) != absent.errors(t) {
 		t.Errorf("a hidden host: %d %s; an absent one: %s", hidden.status, hidden.body, absent.body)
 	}
-	s.play([]exchange{{"GET", web1 + "/instance/", "", 200, ""}, {"PUT", inAcme + "/jobs/hidden//_run", "", 200, ""}, {"GET", web1 + "/instance/", "", 404, ""}})
+	s.play([]exchange{
+		{"GET", web1 + "/instance/", "", 200, ""},
+		{"PUT", inAcme + "/jobs/hidden//_run", "", 200, ""},
+		{"GET", web1 + "/instance/", "", 404, ""},
+	})
 	s.user("reader", "readonly", "acme")
 	reader := []string{"Authorization", basicAuth("reader", "reader-password")}
 	if a := s.raw("PUT", inAcme+"/jobs/hidden/_run", "", reader...); a.status != http.StatusForbidden {
@@ -62,7 +69,10 @@ func TestJobRunWaits(t *testing.T) {
 	t.Parallel()
 	s := newSite(t, withMachines).seed().remembered()
 	s.machine("vm", model.InstanceRunning)
-	s.play([]exchange{{"POST", inAcme + "/jobs/", `{"name": "j", "action": "STOP_HOST", "input": "organizations/acme/environments/Dev/hosts/vm"}`, 201, ""}})
+	s.play([]exchange{{
+		"POST", inAcme + "/jobs/",
+		`{"name": "j", "action": "STOP_HOST", "input": "organizations/acme/environments/Dev/hosts/vm"}`, 201, "",
+	}})
 	got := make(chan answer, 1)
 	go func() { got <- s.raw("PUT", inAcme+"/jobs/j//_run?wait=True", "") }()
 	var work *model.MachineWork
@@ -97,7 +107,10 @@ func TestJobRunWaits(t *testing.T) {
 // waited returns a channel that is closed when the watch set changes.
 func waited(t *testing.T, ws *state.WatchSet) <-chan struct{} {
 	ch := make(chan struct{})
-	go func() { _ = ws.Wait(t.Context()); close(ch) }()
+	go func() {
+		_ = ws.Wait(t.Context())
+		close(ch)
+	}()
 	return ch
 }
 

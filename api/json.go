@@ -15,8 +15,8 @@ import (
 // maxDepth is how deep a document may nest. The documents of the contract need less than ten levels.
 const maxDepth = 64
 
-// checkJSON checks that a body is one JSON value of the kind '{' or '[', in UTF-8, with nothing after it and no duplicate keys. Errors are
-// Invalid and name the position. The fields are checked by the handler that decodes them.
+// checkJSON checks that a body is one JSON value of the kind '{' or '[', in UTF-8, with nothing after it and no
+// duplicate keys. Errors are Invalid and name the position. The fields are checked by the handler that decodes them.
 func checkJSON(body []byte, want jsontext.Kind) error {
 	expected := "a JSON object"
 	if want == '[' {
@@ -37,22 +37,25 @@ func checkJSON(body []byte, want jsontext.Kind) error {
 		case err != nil:
 			return model.SyntaxError(body, err)
 		case dec.StackDepth() > maxDepth:
-			return model.Errorf(model.Invalid, "the body nests deeper than %d levels at %s", maxDepth, model.JSONPlace(dec.StackPointer()))
+			return model.Errorf(model.Invalid, "the body nests deeper than %d levels at %s",
+				maxDepth, model.JSONPlace(dec.StackPointer()))
 		case token.Kind() == '0' && !isDouble(token.String()):
-			return model.Errorf(model.Invalid, "%s: the number %s is out of the range of a double (5e-324 to 1.8e308): write it as a string",
+			return model.Errorf(model.Invalid,
+				"%s: the number %s is out of the range of a double (5e-324 to 1.8e308): write it as a string",
 				model.JSONPlace(dec.StackPointer()), token)
 		case dec.StackDepth() == 0:
 			end := dec.InputOffset()
 			if _, err := dec.ReadToken(); !errors.Is(err, io.EOF) {
-				return model.Errorf(model.Invalid, "there is data after the end of the JSON value: remove what follows byte %d", end)
+				return model.Errorf(model.Invalid, "there is data after the end of the JSON value: remove what follows byte %d",
+					end)
 			}
 			return nil
 		}
 	}
 }
 
-// isDouble reports whether a number fits into a double, which most programs decode numbers to. Within that range, numbers are kept digit by
-// digit, also integers above 2^53.
+// isDouble reports whether a number fits into a double, which most programs decode numbers to. Within that range,
+// numbers are kept digit by digit, also integers above 2^53.
 func isDouble(number string) bool {
 	f, err := strconv.ParseFloat(number, 64)
 	mantissa, _, _ := strings.Cut(strings.ToLower(number), "e")

@@ -12,7 +12,8 @@ import (
 	"github.com/muster-hq/muster/fsm/state"
 )
 
-// recentIDs remembers for a minute what this node has written, to avoid a write for each request. It is safe for concurrent use.
+// recentIDs remembers for a minute what this node has written, to avoid a write for each request. It is safe for
+// concurrent use.
 type recentIDs struct {
 	mu   sync.Mutex
 	seen *simplelru.LRU[string, time.Time]
@@ -36,8 +37,8 @@ func (r *recentIDs) add(id string) {
 	r.seen.Add(id, time.Now())
 }
 
-// recordUse stores, in the background, that a key or a session is in use, unless that was stored recently. Errors are ignored,
-// since a later request tries again.
+// recordUse stores, in the background, that a key or a session is in use, unless that was stored recently. Errors are
+// ignored, since a later request tries again.
 func (s *Server) recordUse(c *call, r state.Reader) {
 	id := ""
 	switch {
@@ -58,7 +59,10 @@ func (s *Server) recordUse(c *call, r state.Reader) {
 	address := addressText(c)
 	ctx, cancel := context.WithTimeout(context.Background(), s.cfg.Timeout)
 	go func() {
-		defer func() { cancel(); <-s.useSlots }()
+		defer func() {
+			cancel()
+			<-s.useSlots
+		}()
 		err := s.cfg.Store.Update(ctx, func(tx *state.Tx) error { return account.NoteUse(tx, id, address) })
 		if err != nil && model.CodeOf(err) != model.Unavailable {
 			s.cfg.Log.Debug("the last use of a key or session was not written", "error", err)

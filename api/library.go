@@ -14,12 +14,16 @@ import (
 	"github.com/muster-hq/muster/library"
 )
 
-// libraryEndpoints serves the library as ComodIT's store. A purchase is an application with CopyOf, and has no row of its own.
+// libraryEndpoints serves the library as ComodIT's store. A purchase is an application with CopyOf, and has no row of
+// its own.
 func libraryEndpoints() map[string]endpoint {
 	return map[string]endpoint{
 		// Some parameters are secret, but their defaults are public.
 		"store.list": {secrets: marksSecrets, read: listLibrary},
-		"store.show": {secrets: marksSecrets, read: func(c *call, _ state.Reader, _ scope) (any, error) { return published(c.params["uuid"]) }},
+		"store.show": {
+			secrets: marksSecrets,
+			read:    func(c *call, _ state.Reader, _ scope) (any, error) { return published(c.params["uuid"]) },
+		},
 		"purchased.list": reading(auth.Read, noSecrets, func(_ *call, r state.Reader, at scope) (any, error) {
 			var docs []spec.Purchased
 			for _, row := range lookup.All[model.ApplicationRow](r, at.org.ID) {
@@ -36,17 +40,18 @@ func libraryEndpoints() map[string]endpoint {
 			}
 			return purchased(r, at, row)
 		}),
-		"purchased.create": creating(auth.Design, noSecrets, withBody(func(_ *call, tx *state.Tx, at scope, doc spec.Purchased) (any, error) {
-			app, err := library.Get(doc.Published)
-			if err != nil {
-				return nil, model.Errorf(model.Invalid, "published: %v", err)
-			}
-			row, err := addFromLibrary(tx, at, app, cmp.Or(doc.Name, app.Name))
-			if err != nil {
-				return nil, err
-			}
-			return purchased(tx, at, row)
-		})),
+		"purchased.create": creating(auth.Design, noSecrets,
+			withBody(func(_ *call, tx *state.Tx, at scope, doc spec.Purchased) (any, error) {
+				app, err := library.Get(doc.Published)
+				if err != nil {
+					return nil, model.Errorf(model.Invalid, "published: %v", err)
+				}
+				row, err := addFromLibrary(tx, at, app, cmp.Or(doc.Name, app.Name))
+				if err != nil {
+					return nil, err
+				}
+				return purchased(tx, at, row)
+			})),
 		"purchased.update": changing(auth.Design, noSecrets, withBody(pullFromLibrary)),
 	}
 }
@@ -77,8 +82,14 @@ func published(name string) (spec.Published, error) {
 	}
 	doc, err := app.Document()
 	return spec.Published{
-		UUID: app.ID(), Name: app.Name, Description: doc.Description, Documentation: app.Guide(), Definition: model.ToJSON(doc), Source: app.Source,
-		Publisher: spec.Publisher{CompanyName: "Muster"}, Authorized: []string{},
+		UUID:          app.ID(),
+		Name:          app.Name,
+		Description:   doc.Description,
+		Documentation: app.Guide(),
+		Definition:    model.ToJSON(doc),
+		Source:        app.Source,
+		Publisher:     spec.Publisher{CompanyName: "Muster"},
+		Authorized:    []string{},
 	}, err
 }
 
@@ -91,7 +102,14 @@ func purchased(r state.Reader, at scope, row *model.ApplicationRow) (spec.Purcha
 	state.Admit(r, at.org.ID)
 	doc := row.Document
 	document.AddContents(r, row, &doc)
-	return spec.Purchased{UUID: row.ID, Name: row.Name, Published: app.ID(), Library: app.Name, CanPull: outdated, Edited: library.IsEdited(&doc)}, nil
+	return spec.Purchased{
+		UUID:      row.ID,
+		Name:      row.Name,
+		Published: app.ID(),
+		Library:   app.Name,
+		CanPull:   outdated,
+		Edited:    library.IsEdited(&doc),
+	}, nil
 }
 
 // libraryCopy returns the application whose id or name is in the path.
@@ -122,7 +140,8 @@ func (c *call) addIfMissing(tx *state.Tx, at scope, name string) error {
 		return nil
 	}
 	if !at.grants.role("", "").May(auth.Design) {
-		return model.Errorf(model.Forbidden, "only the library has the application %q, and your groups do not allow adding it: ask for muster application library add %[1]s", name)
+		return model.Errorf(model.Forbidden, "only the library has the application %q, and your groups do not allow "+
+			"adding it: ask for muster application library add %[1]s", name)
 	}
 	app, err := library.Get(name)
 	if err == nil {
@@ -142,7 +161,8 @@ func pullFromLibrary(c *call, tx *state.Tx, at scope, pull spec.Pull) (any, erro
 		return old, err
 	}
 	if old.Edited && !pull.ForceUpdate {
-		return nil, model.Errorf(model.Conflict, "application %q was edited, and an update would overwrite that: move the edits into settings, or give --force (forceUpdate)", row.Name)
+		return nil, model.Errorf(model.Conflict, "application %q was edited, and an update would overwrite that: "+
+			"move the edits into settings, or give --force (forceUpdate)", row.Name)
 	}
 	app, _ := library.Get(old.Library) // purchased has found it
 	doc, err := app.Document()
@@ -151,7 +171,8 @@ func pullFromLibrary(c *call, tx *state.Tx, at scope, pull spec.Pull) (any, erro
 	}
 	doc.Name = row.Name
 	doc.DriftRule = row.Document.DriftRule
-	if row, err = orchestrate.WriteApplication(tx, at.org.ID, row.ID, model.ToJSON(doc), orchestrate.Trigger{Handlers: true}); err != nil {
+	row, err = orchestrate.WriteApplication(tx, at.org.ID, row.ID, model.ToJSON(doc), orchestrate.Trigger{Handlers: true})
+	if err != nil {
 		return nil, err
 	}
 	return purchased(tx, at, row)

@@ -19,7 +19,8 @@ func TestStoreServesTheLibraryAndEveryCopyIsUnedited(t *testing.T) {
 		app, _ := library.Get(name)
 		s.play([]exchange{
 			{"GET", "/store/applications/" + app.ID(), "", 200, `"name":"` + name + `"`},
-			{"POST", copies, `{"published": "` + app.ID() + `", "name": "", "forceUpdate": false}`, 201, `"canPull":false,"edited":false`},
+			{"POST", copies, `{"published": "` + app.ID() + `", "name": "", "forceUpdate": false}`,
+				201, `"canPull":false,"edited":false`},
 		})
 	}
 	s.play([]exchange{
@@ -71,7 +72,8 @@ func TestOnlyDesignersOfTheOrganizationAddFromTheLibrary(t *testing.T) {
 		{"POST", web1 + "/applications/", `{"application": "node-exporter"}`, 400, "does not exist"},
 		{"POST", "/organizations/", `{"name": "rival"}`, 201, ""},
 	})
-	if _, err := operator.InstallApplication(ctx, "acme", "Dev", "web1", exporter, client.WithLibrary(true)); model.CodeOf(err) != model.Forbidden {
+	if _, err := operator.InstallApplication(ctx, "acme", "Dev", "web1", exporter,
+		client.WithLibrary(true)); model.CodeOf(err) != model.Forbidden {
 		t.Errorf("the administrator of a host added an application: %v", err)
 	}
 	if _, err := s.admin.InstallApplication(ctx, "acme", "Dev", "web1", exporter, client.WithLibrary(true)); err != nil {
@@ -81,7 +83,8 @@ func TestOnlyDesignersOfTheOrganizationAddFromTheLibrary(t *testing.T) {
 	if err != nil {
 		t.Fatal(err)
 	}
-	if _, err := s.admin.UpdateLibraryCopy(ctx, "rival", ours.UUID, spec.Pull{ForceUpdate: true}); model.CodeOf(err) != model.NotFound {
+	if _, err := s.admin.UpdateLibraryCopy(ctx, "rival", ours.UUID,
+		spec.Pull{ForceUpdate: true}); model.CodeOf(err) != model.NotFound {
 		t.Errorf("another organization reached the copy by its id: %v", err)
 	}
 }

@@ -28,7 +28,8 @@ func linkEndpoints() map[string]endpoint {
 				return nil, err
 			}
 			token := rand.Text()
-			expires, err := orchestrate.CreateFileLink(tx, at.org.ID, at.host.ID, owner, c.params["file"], model.HashSecret(token), c.sees(tx, at))
+			expires, err := orchestrate.CreateFileLink(tx, at.org.ID, at.host.ID, owner, c.params["file"],
+				model.HashSecret(token), c.sees(tx, at))
 			if err != nil {
 				return nil, err
 			}
@@ -73,14 +74,15 @@ func ownerOfLink(c *call, r state.Reader) (string, error) {
 	return link.OrgID, nil
 }
 
-// useLink returns the file of a one-time link. It needs no credentials, since the link is a secret. An error of the template uses the link
-// up, too; a HEAD request does not.
+// useLink returns the file of a one-time link. It needs no credentials, since the link is a secret. An error of the
+// template uses the link up, too; a HEAD request does not.
 func useLink(c *call, _ *state.View, _ scope) (any, error) {
 	if c.req.Method == http.MethodHead {
 		return reply{status: http.StatusOK}, nil
 	}
 	digest := c.linkDigest()
-	if err := c.take(c.srv.shares.links, digest, "requests for this address"); err != nil { // so only the first renders the file
+	// So only the first renders the file.
+	if err := c.take(c.srv.shares.links, digest, "requests for this address"); err != nil {
 		return nil, err
 	}
 	if err := c.holdContent(); err != nil {
@@ -116,10 +118,12 @@ func useLink(c *call, _ *state.View, _ scope) (any, error) {
 // maxLoggedPath is how many bytes of a path are logged, since everybody can send long ones.
 const maxLoggedPath = 1000
 
-// loggedPath returns the beginning of the path of a request, without the secret of a one-time link or of an address for installers.
+// loggedPath returns the beginning of the path of a request, without the secret of a one-time link or of an address for
+// installers.
 func loggedPath(root, path string) string {
 	path = model.CutText(path, maxLoggedPath)
-	rest := strings.TrimPrefix("/"+strings.TrimLeft(path, "/"), root) // a link with a wrong root is not used up, and so is still a secret
+	// A link with a wrong root is not used up, and so is still a secret.
+	rest := strings.TrimPrefix("/"+strings.TrimLeft(path, "/"), root)
 	word, after, more := strings.Cut(strings.TrimLeft(rest, "/"), "/")
 	if (word != "links" && word != "boot") || !more || after == "" {
 		return path

@@ -15,12 +15,16 @@ import (
 	"github.com/muster-hq/muster/api/client"
 )
 
-// TestManyPreviewsTakeLittleMemory renders templates that take as much as the engine allows, and checks the memory of the process and that
-// another organization's preview is answered meanwhile.
+// TestManyPreviewsTakeLittleMemory renders templates that take as much as the engine allows, and checks the memory of
+// the process and that another organization's preview is answered meanwhile.
 func TestManyPreviewsTakeLittleMemory(t *testing.T) {
 	s := newSite(t).seed().remembered()
 	s.call(s.admin, client.Op{Name: "organizations.create", Body: map[string]any{"name": "quiet"}}, nil)
-	s.call(s.admin, client.Op{Name: "environments.create", Params: map[string]string{"org": "quiet"}, Body: map[string]any{"name": "Dev"}}, nil)
+	s.call(s.admin, client.Op{
+		Name:   "environments.create",
+		Params: map[string]string{"org": "quiet"},
+		Body:   map[string]any{"name": "Dev"},
+	}, nil)
 	s.enrolledHost("quiet", "Dev", "web1")
 	keep := func(what string) string {
 		return `{"template": "<#assign s = ''?left_pad(500000, 'abc')><#assign l = []><#list 1..1000000 as x><#assign l = [l, ` + what + `]></#list>"}`
@@ -37,7 +41,8 @@ func TestManyPreviewsTakeLittleMemory(t *testing.T) {
 		for range 20 {
 			wg.Go(func() {
 				for ctx.Err() == nil {
-					req, _ := http.NewRequestWithContext(ctx, http.MethodPost, s.url+webHost+"/_preview", strings.NewReader(keep(what)))
+					req, _ := http.NewRequestWithContext(ctx, http.MethodPost,
+						s.url+webHost+"/_preview", strings.NewReader(keep(what)))
 					req.SetBasicAuth("admin", adminPassword)
 					if resp, err := http.DefaultClient.Do(req); err == nil {
 						_, _ = io.Copy(io.Discard, resp.Body)
@@ -50,7 +55,8 @@ func TestManyPreviewsTakeLittleMemory(t *testing.T) {
 	most := uint64(0)
 	for range 20 {
 		start := time.Now()
-		if a := s.raw("POST", "/organizations/quiet/environments/Dev/hosts/web1/_preview", `{"template": "x"}`); a.status != http.StatusOK || a.body != "x" {
+		if a := s.raw("POST", "/organizations/quiet/environments/Dev/hosts/web1/_preview",
+			`{"template": "x"}`); a.status != http.StatusOK || a.body != "x" {
 			t.Fatalf("the quiet organization's preview: %d %s", a.status, a.body)
 		}
 		if elapsed := time.Since(start); elapsed > 10*time.Second {

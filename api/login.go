@@ -53,13 +53,20 @@ func (s *Server) cookieName(name string) string {
 	return name
 }
 
-// setCookie sets a cookie for this host that scripts cannot read and that other sites' pages cannot send. A life of 0 deletes it.
+// setCookie sets a cookie for this host that scripts cannot read and that other sites' pages cannot send. A life of 0
+// deletes it.
 func (c *call) setCookie(name, value string, life time.Duration) {
 	seconds := int(life / time.Second)
 	if seconds == 0 {
 		seconds = -1
 	}
 	http.SetCookie(c.writer, &http.Cookie{
-		Name: c.srv.cookieName(name), Value: value, Path: "/", MaxAge: seconds, HttpOnly: true, Secure: c.srv.secure(), SameSite: http.SameSiteLaxMode,
+		Name:     c.srv.cookieName(name),
+		Value:    value,
+		Path:     "/",
+		MaxAge:   seconds,
+		HttpOnly: true,
+		Secure:   c.srv.secure(),
+		SameSite: http.SameSiteLaxMode,
 	})
 }

@@ -52,7 +52,8 @@ func TestRefusedLoginsCostTheSame(t *testing.T) {
 				}))
 			}
 			if runs[0] != c.want || runs[1] != c.want {
-				t.Errorf("%s, %q: as %s a password is hashed %d times, as %s %d times; want %d", c.name, password, c.user, runs[0], c.other, runs[1], c.want)
+				t.Errorf("%s, %q: as %s a password is hashed %d times, as %s %d times; want %d",
+					c.name, password, c.user, runs[0], c.other, runs[1], c.want)
 			}
 		}
 	}

@@ -16,8 +16,8 @@ import (
 	"github.com/muster-hq/muster/fsm/state"
 )
 
-// Agents asks the agents of machines, and changes nothing. Error codes: Conflict (the agent is disconnected, or the machine had an error),
-// NotFound, Forbidden, Invalid, TooLarge, Unavailable (timeout).
+// Agents asks the agents of machines, and changes nothing. Error codes: Conflict (the agent is disconnected, or the
+// machine had an error), NotFound, Forbidden, Invalid, TooLarge, Unavailable (timeout).
 type Agents interface {
 	// ReadFile reads a file of a host's machine from offset, up to the size of one response.
 	ReadFile(ctx context.Context, hostID, path string, offset int64) (FilePart, error)
@@ -75,7 +75,8 @@ func (c *call) machinePath() (string, error) {
 	name := c.query.Get("path")
 	switch {
 	case name == "":
-		return "", model.Errorf(model.Invalid, "path: give the absolute path of a file of the machine, as ?path=/etc/hostname")
+		return "", model.Errorf(model.Invalid,
+			"path: give the absolute path of a file of the machine, as ?path=/etc/hostname")
 	case !strings.HasPrefix(name, "/"):
 		return "", model.Errorf(model.Invalid, "path: it must be absolute, and %.200q does not begin with /", name)
 	case strings.ContainsRune(name, 0) || !utf8.ValidString(name):
@@ -171,13 +172,14 @@ func showSensor(c *call, view *state.View, at scope) (any, error) {
 	return spec.SensorStatus{Status: map[string]json.RawMessage{name: value}}, nil
 }
 
-// showsContents reports whether the state of a collection's resources may have parts of files. The collection hosts has the sensors of
-// the machine, which all readers may see.
+// showsContents reports whether the state of a collection's resources may have parts of files. The collection hosts has
+// the sensors of the machine, which all readers may see.
 func showsContents(collection string) bool {
 	return model.IsEntryType(collection) && collection != "hosts"
 }
 
-// sensorID returns the id on the machine for the name of a sensor, which may be the name of an entry. Errors: Forbidden, NotFound.
+// sensorID returns the id on the machine for the name of a sensor, which may be the name of an entry. Errors:
+// Forbidden, NotFound.
 func (c *call) sensorID(view *state.View, at scope, collection, name string) (string, error) {
 	if !showsContents(collection) {
 		return name, nil
@@ -191,13 +193,16 @@ func (c *call) sensorID(view *state.View, at scope, collection, name string) (st
 	if id, ok := plan.EntryID(view, at.host.ID, collection, name); ok {
 		return id, nil
 	}
-	if collection == "lines" || collection == "blocks" || collection == "ini" { // any file could be read without a record in the audit log
-		return "", model.Errorf(model.NotFound, "no application of the host describes %s %.200q: read the whole file instead", collection, name)
+	// Any file could be read without a record in the audit log.
+	if collection == "lines" || collection == "blocks" || collection == "ini" {
+		return "", model.Errorf(model.NotFound, "no application of the host describes %s %.200q: read the whole file instead",
+			collection, name)
 	}
 	return name, nil
 }
 
-// withoutDigest removes the digest of a file's content. It would reveal a short secret to a caller who knows the rest of the file.
+// withoutDigest removes the digest of a file's content. It would reveal a short secret to a caller who knows the rest
+// of the file.
 func withoutDigest(value json.RawMessage) json.RawMessage {
 	var doc map[string]json.RawMessage
 	if json.Unmarshal(value, &doc) != nil || doc["digest"] == nil {

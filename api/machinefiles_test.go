@@ -103,7 +103,12 @@ func (s *site) readings() (out []string) {
 
 func TestFilesOfMachines(t *testing.T) {
 	t.Parallel()
-	agents := &fakeAgents{files: map[string]string{"/etc/motd": "hello", "/etc/long": strings.Repeat("0123456789", 7) + "end", "/etc/a b%": "x", "/etc/empty": ""}}
+	agents := &fakeAgents{files: map[string]string{
+		"/etc/motd":  "hello",
+		"/etc/long":  strings.Repeat("0123456789", 7) + "end",
+		"/etc/a b%":  "x",
+		"/etc/empty": "",
+	}}
 	s := newSite(t, withAgents(agents)).seed()
 	at := web1 + "/instance/files?path="
 	s.play([]exchange{
@@ -121,12 +126,14 @@ func TestFilesOfMachines(t *testing.T) {
 		{"GET", at + "/etc/motd&wait=1s&index=1", "", 400, "leave them out"},
 	})
 	a := s.raw("GET", at+"/etc/motd", "")
-	if a.header.Get("Content-Type") != "application/octet-stream" || a.header.Get("Content-Disposition") != "attachment" || a.header.Get("ETag") != "" {
+	if a.header.Get("Content-Type") != "application/octet-stream" ||
+		a.header.Get("Content-Disposition") != "attachment" || a.header.Get("ETag") != "" {
 		t.Errorf("a file of a machine is shown as %v", a.header)
 	}
 	got := strings.Join(s.readings(), "\n")
 	for _, path := range []string{"/etc/motd", "/etc/long", "/etc/empty"} {
-		if want := "admin organizations/acme/environments/Dev/hosts/web1/instance/files" + path; strings.Count(got+"\n", want+"\n") != 1 {
+		if want := "admin organizations/acme/environments/Dev/hosts/web1/instance/files" +
+			path; strings.Count(got+"\n", want+"\n") != 1 {
 			t.Errorf("the record of %s: %s", path, got)
 		}
 	}
@@ -159,7 +166,13 @@ func TestMachineFileAccess(t *testing.T) {
 	t.Parallel()
 	agents := &fakeAgents{files: map[string]string{"/f": "content"}}
 	s := newSite(t, withAgents(agents)).seed()
-	for group, may := range map[string]bool{"admin": true, "users": true, "auditors": false, "architects": false, "readonly": false} {
+	for group, may := range map[string]bool{
+		"admin":      true,
+		"users":      true,
+		"auditors":   false,
+		"architects": false,
+		"readonly":   false,
+	} {
 		user := "u-" + group
 		s.user(user, group, "acme")
 		a := s.raw("GET", web1+"/instance/files?path=/f", "", "Authorization", basicAuth(user, user+"-password"))
@@ -220,7 +233,8 @@ func TestMachineFileChangesDuringRead(t *testing.T) {
 			return err
 		})
 	}
-	if a := s.raw("GET", web1+"/instance/files?path=/f", "", "Authorization", basicAuth("ann", "ann-password")); a.status != http.StatusNotFound {
+	if a := s.raw("GET", web1+"/instance/files?path=/f", "", "Authorization",
+		basicAuth("ann", "ann-password")); a.status != http.StatusNotFound {
 		t.Errorf("somebody who left meanwhile: %d %s", a.status, a.body)
 	}
 	if got := s.readings(); len(got) != 0 {
@@ -232,10 +246,12 @@ func TestDryRunKeepsTheReasonOfAFailedExpansion(t *testing.T) {
 	t.Parallel()
 	s := newSite(t, func(c *api.Config) { c.Agents = refusingAgents{&fakeAgents{}} }).seed()
 	s.play([]exchange{
-		{"POST", inAcme + "/applications/", `{"format": 2, "name": "bad", "packages": [{"name": "${item}", "each": "${1}"}]}`, 201, ""},
+		{"POST", inAcme + "/applications/",
+			`{"format": 2, "name": "bad", "packages": [{"name": "${item}", "each": "${1}"}]}`, 201, ""},
 		{"POST", inAcme + "/_apply?dry_run=true", `{"site": "s", "writes": [
 			{"method": "POST", "path": "` + web1 + `/applications/", "body": {"application": "web"}},
-			{"method": "POST", "path": "` + web1 + `/applications/", "body": {"application": "bad"}}]}`, 200, `gives a number, not a list`},
+			{"method": "POST", "path": "` + web1 + `/applications/", "body": {"application": "bad"}}]}`,
+			200, `gives a number, not a list`},
 	})
 }
 
@@ -259,14 +275,18 @@ func TestDryRunOfUninstallAsksTheAgent(t *testing.T) {
 		{"DELETE", at + "?dry_run=true&purge=true", "", 200, "Purge file /etc/nginx/site.conf"},
 	})
 	s.do("POST", web1+"/settings/", `{"key": "pw", "value": "s3cret", `+secretText+`}`)
-	for why, want := range map[string]string{"it has s3cret": "it has ********", strings.Repeat("x", 3<<20): "the response of the agent is too long"} {
+	for why, want := range map[string]string{
+		"it has s3cret":            "it has ********",
+		strings.Repeat("x", 3<<20): "the response of the agent is too long",
+	} {
 		agents.why = why
 		s.play([]exchange{{"DELETE", at + "?dry_run=true", "", 200, want}})
 	}
 	s.do("POST", "/organizations/", `{"name": "elsewhere"}`)
 	s.user("outsider", "admin", "elsewhere")
 	asked := agents.asked
-	if a := s.raw("DELETE", at+"?dry_run=true", "", "Authorization", basicAuth("outsider", "outsider-password")); a.status != 404 || agents.asked != asked {
+	if a := s.raw("DELETE", at+"?dry_run=true", "", "Authorization",
+		basicAuth("outsider", "outsider-password")); a.status != 404 || agents.asked != asked {
 		t.Errorf("another organization got %d %s", a.status, a.body)
 	}
 	agents.err = model.Errorf(model.Conflict, "the agent of the host is down")

@@ -67,7 +67,9 @@ func (fakeMachines) Defaults(string) ([]model.Setting, []model.Parameter, map[st
 		map[string][]byte{"machine.fmt": []byte("${_host.name} in ${zone}")}
 }
 
-func (fakeMachines) Test(_ context.Context, _ state.Reader, _ string, doc model.Platform, _ bool, _ orchestrate.Manages) error {
+func (fakeMachines) Test(
+	_ context.Context, _ state.Reader, _ string, doc model.Platform, _ bool, _ orchestrate.Manages,
+) error {
 	for _, s := range doc.Settings {
 		if s.Key == "bad" {
 			return model.Errorf(model.Invalid, "the driver tried the settings: bad")
@@ -84,20 +86,31 @@ func (fakeMachines) Objects(_ context.Context, r state.Reader, p *model.Platform
 	all := []model.PlatformObject{{ID: "lost", Kind: "machine", Name: "lost", Status: model.OwnedOrphan}}
 	for _, i := range state.List[model.InstanceRow](r, model.InstancesOf(p.OrgID)) {
 		h, _ := state.Get[model.HostRow](r, i.HostID)
-		all = append(all, model.PlatformObject{ID: i.ID, Kind: "machine", Name: h.Name, Status: model.OwnedInUse, Instance: i.ID})
+		all = append(all, model.PlatformObject{
+			ID:       i.ID,
+			Kind:     "machine",
+			Name:     h.Name,
+			Status:   model.OwnedInUse,
+			Instance: i.ID,
+		})
 	}
 	return all, nil
 }
 
 func (fakeMachines) DHCP(context.Context, state.Reader, *model.PlatformRow) (model.DHCPConfig, error) {
-	return model.DHCPConfig{Nodes: []string{"10.0.0.5:8069"}, Servers: []model.DHCPLines{{Name: "dnsmasq", Place: "in dnsmasq.conf", Lines: "dhcp-boot=ipxe"}}}, nil
+	return model.DHCPConfig{
+		Nodes:   []string{"10.0.0.5:8069"},
+		Servers: []model.DHCPLines{{Name: "dnsmasq", Place: "in dnsmasq.conf", Lines: "dhcp-boot=ipxe"}},
+	}, nil
 }
 
 func (fakeMachines) DeleteOrphan(context.Context, state.Reader, *model.PlatformRow, string, bool) error {
 	return nil
 }
 
-func (fakeMachines) Orphan(_ context.Context, _ state.Reader, p *model.PlatformRow, _, id string) (model.InstanceRow, error) {
+func (fakeMachines) Orphan(
+	_ context.Context, _ state.Reader, p *model.PlatformRow, _, id string,
+) (model.InstanceRow, error) {
 	return model.InstanceRow{ID: id, PlatformID: p.ID, Handle: id, State: model.InstanceRunning}, nil
 }
 
@@ -110,7 +123,9 @@ func withMachines(c *api.Config) {
 func (s *site) machine(name string, st model.InstanceState) {
 	s.t.Helper()
 	if s.raw("GET", inAcme+"/platforms/vms", "").status == 404 {
-		s.play([]exchange{{"POST", inAcme + "/platforms/", `{"name": "vms", "driver": {"className": "sim"}}`, 201, `"name":"Sim"`}})
+		s.play([]exchange{{
+			"POST", inAcme + "/platforms/", `{"name": "vms", "driver": {"className": "sim"}}`, 201, `"name":"Sim"`,
+		}})
 	}
 	at := inAcme + "/environments/Dev/hosts/"
 	s.play([]exchange{{"POST", at, `{"name": "` + name + `", "platform": "vms"}`, 201, ""}})
@@ -143,8 +158,14 @@ func (s *site) machine(name string, st model.InstanceState) {
 func (s *site) seedMachines() *site {
 	s.t.Helper()
 	for name, st := range map[string]model.InstanceState{
-		"new": "", "old": "", "off": model.InstanceRunning, "stopped": model.InstanceStopped, "busy": model.InstanceRunning,
-		"paused": model.InstancePaused, "idle": model.InstanceRunning, "gold": model.InstanceRunning,
+		"new":     "",
+		"old":     "",
+		"off":     model.InstanceRunning,
+		"stopped": model.InstanceStopped,
+		"busy":    model.InstanceRunning,
+		"paused":  model.InstancePaused,
+		"idle":    model.InstanceRunning,
+		"gold":    model.InstanceRunning,
 	} {
 		s.machine(name, st)
 	}
@@ -158,13 +179,15 @@ func coreMachineCases() []exchange {
 		{"GET", at + "new" + clientFlags, "", 200, `"state":"PROVISIONING"`},
 		{"POST", at + "new/instance/", "{}", 409, "has an instance already"},
 		{"GET", at + "new/instance/vnc", "", 200, `{"hostname":"192.0.2.7","port":"5901"}`},
-		{"POST", at + "old/instance/properties", `[{"key": "ip.eth0", "value": "192.0.2.1"}]`, 201, `"properties":[{"key":"ip.eth0","value":"192.0.2.1"}]`},
+		{"POST", at + "old/instance/properties", `[{"key": "ip.eth0", "value": "192.0.2.1"}]`, 201,
+			`"properties":[{"key":"ip.eth0","value":"192.0.2.1"}]`},
 		{"PUT", at + "stopped/instance/_start", "", 202, ""},
 		{"PUT", at + "busy/instance/_pause", "", 202, ""},
 		{"PUT", at + "paused/instance/_resume", "", 202, ""},
 		{"PUT", at + "idle/instance/_stop", "", 202, ""},
 		{"PUT", at + "off/instance/_off", "", 202, ""},
-		{"PUT", at + "gold/instance/_create_image", `{"name": null, "createDistribution": false, "settings": [{"key": "size", "value": "big"}]}`, 202, ""},
+		{"PUT", at + "gold/instance/_create_image",
+			`{"name": null, "createDistribution": false, "settings": [{"key": "size", "value": "big"}]}`, 202, ""},
 		{"DELETE", at + "gold/instance/", "", 204, ""},
 		{"GET", at + "gold/instance/" + clientFlags, "", 404, `{"error":["`},
 		{"GET", at + "gold" + clientFlags, "", 200, `"state":"DEFINED"`},
@@ -178,8 +201,10 @@ func TestInstancesRefuse(t *testing.T) {
 	s := newSite(t, withMachines).seed().seedMachines()
 	at := inAcme + "/environments/Dev/hosts/"
 	s.play([]exchange{
-		{"POST", inAcme + "/platforms/", `{"name": "hv", "driver": {"className": "com.example.NoRole"}}`, 201, "no driver of that class"},
-		{"POST", inAcme + "/platforms/", `{"name": "rack", "driver": {"className": "` + model.FreeDriver + `"}}`, 201, "by hand"},
+		{"POST", inAcme + "/platforms/", `{"name": "hv", "driver": {"className": "com.example.NoRole"}}`,
+			201, "no driver of that class"},
+		{"POST", inAcme + "/platforms/",
+			`{"name": "rack", "driver": {"className": "` + model.FreeDriver + `"}}`, 201, "by hand"},
 		{"POST", at, `{"name": "bare"}`, 201, ""},
 		{"POST", at + "bare/instance/", "{}", 409, "has no platform"},
 		{"POST", at + "bare/platform/", `{"platform": "hv"}`, 201, ""},
@@ -209,8 +234,10 @@ func TestInstancesRefuse(t *testing.T) {
 
 		{"POST", at + "new/instance/properties", `{"key": "a"}`, 400, "a JSON list was expected"},
 		{"POST", at + "new/instance/properties", `[{"key": "a b", "value": ""}]`, 400, "is invalid"},
-		{"POST", at + "new/instance/properties", `[{"key": "a", "value": "1"}, {"key": "a", "value": "2"}]`, 400, "is given twice"},
-		{"POST", at + "new/instance/properties", `[{"key": "a", "value": "` + strings.Repeat("x", 1025) + `"}]`, 400, "at most 1024"},
+		{"POST", at + "new/instance/properties",
+			`[{"key": "a", "value": "1"}, {"key": "a", "value": "2"}]`, 400, "is given twice"},
+		{"POST", at + "new/instance/properties",
+			`[{"key": "a", "value": "` + strings.Repeat("x", 1025) + `"}]`, 400, "at most 1024"},
 		{"PUT", at + "idle/instance/_create_image", `{"createDistribution": "perhaps"}`, 400, "give true or false"},
 		{"PUT", at + "idle/instance/_create_image", `{"name": "a/b"}`, 400, "image"},
 		{"GET", at + "new/instance/vnc", "", 404, "has no instance"},
@@ -218,9 +245,13 @@ func TestInstancesRefuse(t *testing.T) {
 		{"POST", at + "new/machine/token", "", 404, "has no instance"},
 		{"POST", at + "idle/machine/token", "", 409, "used up"},
 
-		{"POST", inAcme + "/platforms/?test=true", `{"name": "t", "driver": {"className": "sim"}, "settings": [{"key": "bad", "value": 1}]}`, 400, "tried the settings"},
+		{"POST", inAcme + "/platforms/?test=true",
+			`{"name": "t", "driver": {"className": "sim"}, "settings": [{"key": "bad", "value": 1}]}`,
+			400, "tried the settings"},
 		{"GET", inAcme + "/platforms/t", "", 404, ""},
-		{"POST", inAcme + "/platforms/?default=true", `{"name": "t", "driver": {"className": "sim"}, "settings": [{"key": "zone", "value": "mine"}]}`, 201, `"key":"zone","value":"mine"`},
+		{"POST", inAcme + "/platforms/?default=true",
+			`{"name": "t", "driver": {"className": "sim"}, "settings": [{"key": "zone", "value": "mine"}]}`,
+			201, `"key":"zone","value":"mine"`},
 		{"GET", inAcme + "/platforms/t/parameters/Size", "", 200, `"key":"size"`},
 		{"PUT", inAcme + "/machines/nope/_retry", "", 404, "no work on a machine"},
 	})
@@ -260,7 +291,8 @@ func TestMachinesToBeDestroyed(t *testing.T) {
 		{"DELETE", inAcme, "", 409, "still to be destroyed"},
 	})
 	var list struct{ Items []model.Machine }
-	if err := json.Unmarshal([]byte(s.raw("GET", inAcme+"/machines/", "").body), &list); err != nil || len(list.Items) != 1 {
+	if err := json.Unmarshal([]byte(s.raw("GET", inAcme+"/machines/", "").body), &list); err != nil ||
+		len(list.Items) != 1 {
 		t.Fatalf("the machines: %v %v", list, err)
 	}
 	m := list.Items[0]
@@ -292,7 +324,8 @@ func TestHiddenMachines(t *testing.T) {
 	s.join("nora", "no access", "acme/Dev")
 	s.play([]exchange{{"DELETE", inAcme + "/environments/Dev/hosts/vm/instance/", "", 204, ""}})
 	var list struct{ Items []model.Machine }
-	if err := json.Unmarshal([]byte(s.raw("GET", inAcme+"/machines/", "").body), &list); err != nil || len(list.Items) != 1 {
+	if err := json.Unmarshal([]byte(s.raw("GET", inAcme+"/machines/", "").body), &list); err != nil ||
+		len(list.Items) != 1 {
 		t.Fatalf("the machines: %v %v", list, err)
 	}
 	machine := inAcme + "/machines/" + list.Items[0].ID

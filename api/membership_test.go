@@ -15,7 +15,8 @@ func TestJoiningRoleWithSecretsNeedsRightToSeeThem(t *testing.T) {
 	dev := inAcme + "/environments/Dev"
 	s.play([]exchange{
 		{"POST", inAcme + "/roles/", `{"name": "vault", "q": "label.vault:yes", "settings": [` + secretToken + `]}`, 201, ""},
-		{"POST", inAcme + "/roles/", `{"name": "plain", "q": "label.plain:yes", "settings": [{"key": "color", "value": "red"}]}`, 201, ""},
+		{"POST", inAcme + "/roles/",
+			`{"name": "plain", "q": "label.plain:yes", "settings": [{"key": "color", "value": "red"}]}`, 201, ""},
 		{"POST", dev + "/hosts/", `{"name": "safe", "labels": {"vault": "yes"}}`, 201, `"roles":["vault"]`},
 	})
 	s.user("eve", model.GroupAdmin, "acme/Dev")
@@ -27,7 +28,8 @@ func TestJoiningRoleWithSecretsNeedsRightToSeeThem(t *testing.T) {
 		{"POST", dev + "/enrolltokens/", `{"labels": {"vault": "yes"}}`, 403, `role \"vault\"`},
 		{"POST", dev + "/enrolltokens/", `{"host": "safe"}`, 403, `role \"vault\"`},
 		{"POST", dev + "/enrolltokens/", `{"takeOver": true}`, 403, `role \"vault\"`},
-		{"POST", inAcme + "/rollouts/_start?batch=1", `{"q": "name:web1", "action": "label", "labels": {"vault": "yes"}}`, 403, `role \"vault\"`},
+		{"POST", inAcme + "/rollouts/_start?batch=1",
+			`{"q": "name:web1", "action": "label", "labels": {"vault": "yes"}}`, 403, `role \"vault\"`},
 		{"PUT", inAcme + "/roles/vault", `{"q": "*"}`, 403, ""},
 		{"PUT", dev + "/hosts/web1", `{"labels": {"plain": "yes"}}`, 200, `"roles":["plain"]`},
 		{"POST", dev + "/enrolltokens/", `{"labels": {"plain": "yes"}}`, 201, ""},
@@ -35,7 +37,8 @@ func TestJoiningRoleWithSecretsNeedsRightToSeeThem(t *testing.T) {
 		{"GET", dev + "/hosts/safe/explanations/", "", 200, ""},
 		{"GET", dev + "/hosts/web1/explanations/", "", 200, "roles/plain"},
 	} {
-		if a := s.raw(e.method, e.path, e.body, eve...); a.status != e.status || !strings.Contains(a.body, e.want) || strings.Contains(a.body, "hunter2") {
+		if a := s.raw(e.method, e.path, e.body, eve...); a.status != e.status ||
+			!strings.Contains(a.body, e.want) || strings.Contains(a.body, "hunter2") {
 			t.Errorf("%s %s %s: %d %s", e.method, e.path, e.body, a.status, a.body)
 		}
 	}
@@ -46,13 +49,16 @@ func TestSecretThatComesLaterIsRefusedForRoleOfNames(t *testing.T) {
 	const why = "which a machine can choose"
 	newSite(t).seed().play([]exchange{
 		{"POST", inAcme + "/applications/", `{"name": "base"}`, 201, ""},
-		{"POST", inAcme + "/roles/", `{"name": "webs", "q": "web*", "applications": ["base"], "settings": [{"key": "pin", "value": "1"}]}`, 201, ""},
+		{"POST", inAcme + "/roles/",
+			`{"name": "webs", "q": "web*", "applications": ["base"], "settings": [{"key": "pin", "value": "1"}]}`, 201, ""},
 		{"GET", inAcme + "/environments/Dev/hosts/web1/applications/base", "", 200, `"byRole":true`},
 		{"GET", inAcme + "/hosts/?q=role:webs+setting.pin:1", "", 200, `"name":"web1"`},
 		{"DELETE", inAcme + "/environments/Dev/hosts/web1/applications/base", "", 409, `role \"webs\"`},
 		{"POST", inAcme + "/roles/webs/settings/", secretToken, 409, why},
-		{"POST", inAcme + "/applications/base/parameters/", `{"name": "p", "key": "p", "schema": {"secret": true}}`, 409, why},
-		{"POST", inAcme + "/applications/", `{"name": "other", "parameters": [{"name": "pin", "key": "pin", "schema": {"secret": true}}]}`, 409, why},
+		{"POST", inAcme + "/applications/base/parameters/",
+			`{"name": "p", "key": "p", "schema": {"secret": true}}`, 409, why},
+		{"POST", inAcme + "/applications/",
+			`{"name": "other", "parameters": [{"name": "pin", "key": "pin", "schema": {"secret": true}}]}`, 409, why},
 		{"PUT", inAcme + "/roles/webs/settings/", `{"newOrUpdatedSettings": [{"key": "pin", "value": "2"}]}`, 200, ""},
 		{"GET", inAcme + "/hosts/?q=setting.pin:2", "", 200, `"name":"web1"`},
 		{"DELETE", inAcme + "/roles/webs/settings/pin", "", 204, ""},
@@ -65,7 +71,10 @@ func TestSettingsOfRoleNeedRightsEverywhere(t *testing.T) {
 	t.Parallel()
 	s := newSite(t).seed()
 	role := inAcme + "/roles/all"
-	s.play([]exchange{{"POST", inAcme + "/roles/", `{"name": "all", "q": "env:Dev", "settings": [{"key": "a", "value": 1}, {"key": "b", "value": 1}]}`, 201, ""}})
+	s.play([]exchange{{
+		"POST", inAcme + "/roles/",
+		`{"name": "all", "q": "env:Dev", "settings": [{"key": "a", "value": 1}, {"key": "b", "value": 1}]}`, 201, "",
+	}})
 	s.user("ann", model.GroupUsers, "acme")
 	s.join("ann", model.GroupReadonly, "acme/Dev")
 	const bulk = `{"newOrUpdatedSettings": [{"key": "a", "value": 2}]}`
@@ -74,11 +83,14 @@ func TestSettingsOfRoleNeedRightsEverywhere(t *testing.T) {
 		{"PUT", role + "/settings/a", `{"value": 2}`, 403, "everywhere"},
 		{"PUT", role + "/settings/", bulk, 403, "everywhere"},
 		{"DELETE", role + "/settings/a", "", 403, "everywhere"},
-		{"POST", inAcme + "/_apply", `{"site": "s", "writes": [{"method": "PUT", "path": "/organizations/acme/roles/all/settings/", "body": ` + bulk + `}]}`, 403, "everywhere"},
+		{"POST", inAcme + "/_apply",
+			`{"site": "s", "writes": [{"method": "PUT", "path": "/organizations/acme/roles/all/settings/", "body": ` +
+				bulk + `}]}`, 403, "everywhere"},
 		{"PUT", inAcme + "/settings/", bulk, 200, ""},
 		{"GET", role + "/settings/a", "", 200, `"value":1`},
 	} {
-		if a := s.raw(e.method, e.path, e.body, "Authorization", basicAuth("ann", "ann-password")); a.status != e.status || !strings.Contains(a.body, e.want) {
+		if a := s.raw(e.method, e.path, e.body, "Authorization", basicAuth("ann", "ann-password")); a.status != e.status ||
+			!strings.Contains(a.body, e.want) {
 			t.Errorf("%s %s %s: %d %s", e.method, e.path, e.body, a.status, a.body)
 		}
 	}

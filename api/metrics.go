@@ -12,8 +12,8 @@ import (
 	"github.com/muster-hq/muster/fsm/state"
 )
 
-// maxEnvironmentsWithZeros is the number of environments up to which each has a series for every status. Above it, the series are at
-// most as many as the hosts.
+// maxEnvironmentsWithZeros is the number of environments up to which each has a series for every status. Above it, the
+// series are at most as many as the hosts.
 const maxEnvironmentsWithZeros = 200
 
 // organizationMetrics returns gauges of what the caller may see of an organization, in the text format of Prometheus.

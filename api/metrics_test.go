@@ -49,9 +49,13 @@ func TestOrganizationMetricsCountWhatTheCallerMaySee(t *testing.T) {
 	open, _ := f.gauge("acme", "muster_changes_open")
 	f.write("POST", inProd+"/settings/?batch=1", `{"key": "port", "value": 81}`)
 	want := map[string]int{
-		`muster_hosts{environment="prod"`: 8, `muster_hosts{environment="staging"`: 2, "muster_changes_open": open + 8,
-		`muster_rollouts{state="running"}`: 1, `muster_rollouts{state="stopped"}`: 0,
-		`muster_quota_used{resource="hosts"}`: 10, `muster_quota_limit{resource="hosts"}`: 11,
+		`muster_hosts{environment="prod"`:      8,
+		`muster_hosts{environment="staging"`:   2,
+		"muster_changes_open":                  open + 8,
+		`muster_rollouts{state="running"}`:     1,
+		`muster_rollouts{state="stopped"}`:     0,
+		`muster_quota_used{resource="hosts"}`:  10,
+		`muster_quota_limit{resource="hosts"}`: 11,
 	}
 	for _, status := range model.HostStatuses() {
 		want[fmt.Sprintf(`muster_hosts{environment="prod",status="%s"}`, status)] = 0
@@ -65,13 +69,23 @@ func TestOrganizationMetricsCountWhatTheCallerMaySee(t *testing.T) {
 	blocked := f.member("bert", model.GroupAuditors, "acme")
 	f.join("bert", model.GroupNoAccess, "acme/prod")
 	for _, caller := range []seededFleet{outsider, blocked} {
-		caller.expectGauges("acme", map[string]int{"muster_hosts": 2, `muster_hosts{environment="prod"`: absent, "muster_changes_open": 0, "muster_rollouts": 0})
+		caller.expectGauges("acme", map[string]int{
+			"muster_hosts":                    2,
+			`muster_hosts{environment="prod"`: absent,
+			"muster_changes_open":             0,
+			"muster_rollouts":                 0,
+		})
 	}
 	outsider.expectGauges("acme", map[string]int{"muster_quota": absent})
 
 	f.write("POST", "/organizations/", `{"name": "other"}`)
 	other := f.member("otto", model.GroupAdmin, "other")
-	other.expectGauges("other", map[string]int{"muster_hosts": absent, "muster_changes_open": 0, "muster_rollouts": 0, `muster_quota_used{resource="hosts"}`: 0})
+	other.expectGauges("other", map[string]int{
+		"muster_hosts":                        absent,
+		"muster_changes_open":                 0,
+		"muster_rollouts":                     0,
+		`muster_quota_used{resource="hosts"}`: 0,
+	})
 	if a := f.raw("GET", inAcme+"/metrics", "", other.headers...); a.status != 404 || strings.Contains(a.body, "muster_") {
 		t.Errorf("a member of another organization: %d %s", a.status, a.body)
 	}
@@ -82,7 +96,8 @@ func TestOrganizationMetricsEscapeNamesAndLeaveOutZerosOfManyEnvironments(t *tes
 	f := newSeededFleet(t, 0)
 	f.write("POST", inAcme+"/environments/", `{"name": "a\"} 7"}`)
 	f.write("POST", inAcme+"/environments/a%22%7D%207/hosts/", `{"name": "h"}`)
-	if sum, series := f.gauge("acme", `muster_hosts{environment="a\"} 7",`); sum != 1 || series != len(model.HostStatuses()) {
+	if sum, series := f.gauge("acme", `muster_hosts{environment="a\"} 7",`); sum != 1 ||
+		series != len(model.HostStatuses()) {
 		t.Errorf("%d hosts in %d series", sum, series)
 	}
 	for i := range 200 {
@@ -123,10 +138,13 @@ func TestObserverGetsGroupStatusAndLimit(t *testing.T) {
 	s.quota(`{"requestsPerSecond": 1}`)
 	poll.Until(t, "a refused request", func() bool { return s.raw("GET", inAcme, "").status == 429 })
 	for _, want := range []api.Answered{
-		{Group: "none", Status: 404, Read: true}, {Group: "organizations", Status: 200, Read: true, Waited: true}, {Group: "settings", Status: 400},
+		{Group: "none", Status: 404, Read: true}, {Group: "organizations", Status: 200, Read: true, Waited: true},
+		{Group: "settings", Status: 400},
 		{Group: "organizations", Status: 429, Read: true, Limit: "requestsPerSecond"},
 	} {
-		poll.Until(t, fmt.Sprintf("%+v", want), func() bool { return seen.has(func(r api.Answered) bool { return r == want }) })
+		poll.Until(t, fmt.Sprintf("%+v", want), func() bool {
+			return seen.has(func(r api.Answered) bool { return r == want })
+		})
 	}
 }
 

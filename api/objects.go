@@ -71,13 +71,14 @@ func (o objects[T, D, P]) endpoints() map[string]endpoint {
 			}
 			return o.doc(c, r, at, row), nil
 		}),
-		t.Route + ".create": creating(o.change, o.secrets, withBody(func(c *call, tx *state.Tx, at scope, doc D) (any, error) {
-			row, err := o.create(c, tx, at, doc)
-			if err != nil {
-				return nil, err
-			}
-			return o.doc(c, tx, at, row), nil
-		})),
+		t.Route + ".create": creating(o.change, o.secrets,
+			withBody(func(c *call, tx *state.Tx, at scope, doc D) (any, error) {
+				row, err := o.create(c, tx, at, doc)
+				if err != nil {
+					return nil, err
+				}
+				return o.doc(c, tx, at, row), nil
+			})),
 		t.Route + ".update": changing(o.change, o.secrets, on(o.update)),
 		t.Route + ".delete": acting(o.change, noSecrets, on(func(_ *call, tx *state.Tx, at scope, id string) (*T, error) {
 			return nil, o.remove(tx, at.org.ID, id)
@@ -103,11 +104,15 @@ func (o objects[T, D, P]) endpoints() map[string]endpoint {
 }
 
 // created adapts a function that creates an object from its organization and document.
-func created[T, D any](f func(tx *state.Tx, orgID string, doc D) (*T, error)) func(c *call, tx *state.Tx, at scope, doc D) (*T, error) {
+func created[T, D any](
+	f func(tx *state.Tx, orgID string, doc D) (*T, error),
+) func(c *call, tx *state.Tx, at scope, doc D) (*T, error) {
 	return func(_ *call, tx *state.Tx, at scope, doc D) (*T, error) { return f(tx, at.org.ID, doc) }
 }
 
 // updated adapts a function that updates an object from a patch.
-func updated[T any](f func(tx *state.Tx, orgID, id string, patch []byte) (*T, error)) func(c *call, tx *state.Tx, at scope, id string) (*T, error) {
+func updated[T any](
+	f func(tx *state.Tx, orgID, id string, patch []byte) (*T, error),
+) func(c *call, tx *state.Tx, at scope, id string) (*T, error) {
 	return func(c *call, tx *state.Tx, at scope, id string) (*T, error) { return f(tx, at.org.ID, id, c.body) }
 }

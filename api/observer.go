@@ -35,9 +35,13 @@ func (c *call) observe(status int, err error) {
 		return
 	}
 	r := Answered{
-		Group: "none", Status: status, Read: c.isRead(), Took: time.Since(c.began), Unsupported: status == http.StatusNotImplemented,
-		Waited:    c.wait > 0 || c.endpoint.webSocket || c.endpoint.ownWait || c.route.Response.Stream || c.wantsStream(),
-		Abandoned: err != nil && c.conn.Err() != nil,
+		Group:       "none",
+		Status:      status,
+		Read:        c.isRead(),
+		Took:        time.Since(c.began),
+		Unsupported: status == http.StatusNotImplemented,
+		Waited:      c.wait > 0 || c.endpoint.webSocket || c.endpoint.ownWait || c.route.Response.Stream || c.wantsStream(),
+		Abandoned:   err != nil && c.conn.Err() != nil,
 	}
 	if c.route.Name != "" {
 		r.Group, _, _ = strings.Cut(c.route.Name, ".")

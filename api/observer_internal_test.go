@@ -31,7 +31,10 @@ func FuzzTraceID(f *testing.F) {
 
 func TestSecretsInPathsAreNotLoggedEvenWithAWrongRoot(t *testing.T) {
 	for path, want := range map[string]string{
-		"/api/links/hush": "/api/links/...", "//api/links/hush": "//api/links/...", "/boot/hush/token": "/boot/...", "/api/users/links/x": "/api/users/links/x",
+		"/api/links/hush":    "/api/links/...",
+		"//api/links/hush":   "//api/links/...",
+		"/boot/hush/token":   "/boot/...",
+		"/api/users/links/x": "/api/users/links/x",
 	} {
 		if got := loggedPath("/api", path); got != want {
 			t.Errorf("%s is logged as %s, want %s", path, got, want)

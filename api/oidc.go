@@ -34,13 +34,20 @@ func oidcEndpoints() map[string]endpoint {
 		"login.oidc.begin":    {secrets: holdsSecrets, audit: auditsItself, run: beginLogin},
 		"login.oidc.callback": {secrets: holdsSecrets, audit: auditsItself, run: finishLogin},
 
-		"account.identities.list": {secrets: noSecrets, read: withCaller(func(_ *call, r state.Reader, user *model.UserRow) (any, error) {
-			return list(account.Identities(r, user.ID)), nil
-		})},
+		"account.identities.list": {
+			secrets: noSecrets,
+			read: withCaller(func(_ *call, r state.Reader, user *model.UserRow) (any, error) {
+				return list(account.Identities(r, user.ID)), nil
+			}),
+		},
 		"account.identities.link": {body: smallBody, secrets: holdsSecrets, audit: auditsItself, run: beginLink},
-		"account.identities.delete": {secrets: noSecrets, prepare: confirmPassword, write: withCaller(func(c *call, tx *state.Tx, user *model.UserRow) (any, error) {
-			return nil, account.DeleteIdentity(tx, user.ID, c.params["id"])
-		})},
+		"account.identities.delete": {
+			secrets: noSecrets,
+			prepare: confirmPassword,
+			write: withCaller(func(c *call, tx *state.Tx, user *model.UserRow) (any, error) {
+				return nil, account.DeleteIdentity(tx, user.ID, c.params["id"])
+			}),
+		},
 	}
 }
 
@@ -63,8 +70,8 @@ func beginLogin(c *call, _ *state.View, _ scope) (any, error) {
 	return reply{status: http.StatusFound}, nil
 }
 
-// beginLink returns the provider's address for linking a login to the user of this session. It is no redirect, since a page of another site
-// could send the browser to one.
+// beginLink returns the provider's address for linking a login to the user of this session. It is no redirect, since a
+// page of another site could send the browser to one.
 func beginLink(c *call, _ *state.View, _ scope) (any, error) {
 	if _, err := c.requireUser(); err != nil {
 		return nil, err
@@ -94,7 +101,8 @@ func (c *call) beginFlow(back, link string) (string, error) {
 	}
 	// Browsers take "//host" and "/\host" for other sites.
 	if len(back) > 500 || back[0] != '/' || strings.HasPrefix(back, "//") || strings.ContainsAny(back, "\\\r\n\t\x00") {
-		return "", model.Errorf(model.Invalid, "return: give a path of this site that begins with one slash, at most 500 bytes")
+		return "", model.Errorf(model.Invalid,
+			"return: give a path of this site that begins with one slash, at most 500 bytes")
 	}
 	f := auth.Flow{State: rand.Text(), Nonce: rand.Text(), Verifier: oauth2.GenerateVerifier(), Return: back, Link: link}
 	address, err := p.Begin(c.req.Context(), f, redirect)
@@ -139,7 +147,8 @@ func finishLogin(c *call, _ *state.View, _ scope) (any, error) {
 		return nil, err
 	}
 	if c.query.Has("error") {
-		return nil, model.Errorf(model.Unauthenticated, "the OpenID provider did not log you in%s: start again", providerCode(c.query.Get("error")))
+		return nil, model.Errorf(model.Unauthenticated, "the OpenID provider did not log you in%s: start again",
+			providerCode(c.query.Get("error")))
 	}
 	attempt, err := c.srv.guard.BeginAddressAttempt(c.req.Context(), c.address)
 	if err != nil {
@@ -165,7 +174,8 @@ func finishLogin(c *call, _ *state.View, _ scope) (any, error) {
 
 // flow returns the login that this browser began. Error: Unauthenticated.
 func (c *call) flow() (f auth.Flow, err error) {
-	notBegun := model.Errorf(model.Unauthenticated, "this login was not started in this browser, or took too long: start again")
+	notBegun := model.Errorf(model.Unauthenticated,
+		"this login was not started in this browser, or took too long: start again")
 	cookie, err := c.req.Cookie(c.srv.cookieName(loginCookie))
 	if err != nil {
 		return f, notBegun
@@ -186,7 +196,8 @@ func (c *call) flow() (f auth.Flow, err error) {
 	return f, nil
 }
 
-// providerCode returns an error code of RFC 6749 section 4.1.2.1 for the error text; "" for any other text, since it comes from the address of the request.
+// providerCode returns an error code of RFC 6749 section 4.1.2.1 for the error text; "" for any other text, since it
+// comes from the address of the request.
 func providerCode(code string) string {
 	if len(code) > 40 || strings.Trim(code, "abcdefghijklmnopqrstuvwxyz_") != "" || code == "" {
 		return ""
@@ -209,7 +220,8 @@ func (c *call) completeLogin(who auth.Subject, f auth.Flow) (token string, err e
 			}
 		} else if user, err = c.userOf(tx, who); err == nil {
 			tx.SetActor(user.Username)
-			row, key, err = account.CreateSession(tx, user.ID, model.SessionBrowser, c.req.UserAgent(), addressText(c), sessionLife)
+			row, key, err = account.CreateSession(tx, user.ID, model.SessionBrowser,
+				c.req.UserAgent(), addressText(c), sessionLife)
 		}
 		if err != nil {
 			return err
@@ -227,13 +239,15 @@ func (c *call) completeLogin(who auth.Subject, f auth.Flow) (token string, err e
 	return auth.SessionToken(key, row)
 }
 
-// userOf returns the user who is linked to a login at the provider, or creates one if the server allows that. Error: Forbidden.
+// userOf returns the user who is linked to a login at the provider, or creates one if the server allows that. Error:
+// Forbidden.
 func (c *call) userOf(tx *state.Tx, who auth.Subject) (*model.UserRow, error) {
 	if user, known := account.UserOfIdentity(tx, who.Issuer, who.Subject); known {
 		return user, nil
 	}
 	if !c.srv.cfg.Login.OIDCRegister {
-		return nil, model.Errorf(model.Forbidden, "no account is linked to this login of the provider: log in with your password and link it, or ask the administrator of the site")
+		return nil, model.Errorf(model.Forbidden, "no account is linked to this login of the provider: "+
+			"log in with your password and link it, or ask the administrator of the site")
 	}
 	tx.SetActor("registration")
 	doc := model.User{Username: who.Username, Fullname: who.Fullname}

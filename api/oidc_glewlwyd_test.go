@@ -100,14 +100,25 @@ path="%s/db"
 	admin := g.login("admin", "password")
 	g.send(admin, "POST", "/mod/plugin/", g.plugin())
 	g.send(admin, "POST", "/client/", map[string]any{
-		"client_id": "muster", "name": "Muster", "enabled": true, "confidential": true, "password": providerSecret,
-		"redirect_uri": []string{redirectBase + "/login/oidc/callback"}, "authorization_type": []string{"code"},
-		"token_endpoint_auth_method": []string{"client_secret_basic"}, "scope": []string{"openid"}, "sector_identifier_uri": "",
+		"client_id":                  "muster",
+		"name":                       "Muster",
+		"enabled":                    true,
+		"confidential":               true,
+		"password":                   providerSecret,
+		"redirect_uri":               []string{redirectBase + "/login/oidc/callback"},
+		"authorization_type":         []string{"code"},
+		"token_endpoint_auth_method": []string{"client_secret_basic"},
+		"scope":                      []string{"openid"},
+		"sector_identifier_uri":      "",
 	})
 	for _, name := range people {
 		g.send(admin, "POST", "/user/", map[string]any{
-			"username": name, "name": "Full " + name, "email": name + "@example.org", "password": name + "-at-provider", "enabled": true,
-			"scope": []string{"openid", "g_profile"},
+			"username": name,
+			"name":     "Full " + name,
+			"email":    name + "@example.org",
+			"password": name + "-at-provider",
+			"enabled":  true,
+			"scope":    []string{"openid", "g_profile"},
 		})
 	}
 	return g
@@ -124,18 +135,34 @@ func (g *glewlwyd) plugin() map[string]any {
 	if err != nil {
 		g.t.Fatal(err)
 	}
-	return map[string]any{"module": "oidc", "name": "oidc", "display_name": "oidc", "enabled": true, "parameters": map[string]any{
-		"iss": g.issuer, "jwt-type": "rsa", "jwt-key-size": "256",
-		"key":                   string(pem.EncodeToMemory(&pem.Block{Type: "RSA PRIVATE KEY", Bytes: x509.MarshalPKCS1PrivateKey(key)})),
-		"cert":                  string(pem.EncodeToMemory(&pem.Block{Type: "PUBLIC KEY", Bytes: public})),
-		"access-token-duration": 3600, "refresh-token-duration": 3600, "code-duration": 600, "refresh-token-rolling": false,
-		"allow-non-oidc": false, "auth-type-code-enabled": true, "auth-type-token-enabled": false, "auth-type-id-token-enabled": true,
-		"auth-type-password-enabled": false, "auth-type-client-enabled": false, "auth-type-refresh-enabled": false,
-		"auth-type-none-enabled": false, "auth-type-device-enabled": false, "subject-type": "public",
-		"pkce-allowed": true, "pkce-method-plain-allowed": false, "pkce-required": true, "jwks-show": true,
-		"request-parameter-allow": false, "encrypt-out-token-allow": false, "name-claim": "mandatory", "email-claim": "mandatory",
-		"claims": []any{map[string]any{"name": "preferred_username", "user-property": "username", "type": "string", "mandatory": true}},
-	}}
+	return map[string]any{
+		"module":       "oidc",
+		"name":         "oidc",
+		"display_name": "oidc",
+		"enabled":      true,
+		"parameters": map[string]any{
+			"iss": g.issuer, "jwt-type": "rsa", "jwt-key-size": "256",
+			"key": string(pem.EncodeToMemory(&pem.Block{
+				Type:  "RSA PRIVATE KEY",
+				Bytes: x509.MarshalPKCS1PrivateKey(key),
+			})),
+			"cert":                  string(pem.EncodeToMemory(&pem.Block{Type: "PUBLIC KEY", Bytes: public})),
+			"access-token-duration": 3600, "refresh-token-duration": 3600, "code-duration": 600, "refresh-token-rolling": false,
+			"allow-non-oidc": false, "auth-type-code-enabled": true, "auth-type-token-enabled": false,
+			"auth-type-id-token-enabled": true,
+			"auth-type-password-enabled": false, "auth-type-client-enabled": false, "auth-type-refresh-enabled": false,
+			"auth-type-none-enabled": false, "auth-type-device-enabled": false, "subject-type": "public",
+			"pkce-allowed": true, "pkce-method-plain-allowed": false, "pkce-required": true, "jwks-show": true,
+			"request-parameter-allow": false, "encrypt-out-token-allow": false,
+			"name-claim": "mandatory", "email-claim": "mandatory",
+			"claims": []any{map[string]any{
+				"name":          "preferred_username",
+				"user-property": "username",
+				"type":          "string",
+				"mandatory":     true,
+			}},
+		},
+	}
 }
 
 // send sends a document with the session of a client.
@@ -175,7 +202,10 @@ func (g *glewlwyd) login(user, password string) *http.Client {
 	if err != nil {
 		g.t.Fatal(err)
 	}
-	c := &http.Client{Jar: jar, CheckRedirect: func(*http.Request, []*http.Request) error { return http.ErrUseLastResponse }}
+	c := &http.Client{
+		Jar:           jar,
+		CheckRedirect: func(*http.Request, []*http.Request) error { return http.ErrUseLastResponse },
+	}
 	poll.Until(g.t, "the provider answers", func() bool {
 		err = g.try(c, "POST", "/auth/", map[string]string{"username": user, "password": password})
 		return err == nil || !strings.Contains(err.Error(), "refused")

@@ -11,8 +11,8 @@ import (
 	"testing"
 )
 
-// People log in at a real provider. Without an account, they get one or an error. An existing account can only be linked by
-// its owner, whatever name and address the provider returns.
+// People log in at a real provider. Without an account, they get one or an error. An existing account can only be
+// linked by its owner, whatever name and address the provider returns.
 func TestLoginAtProvider(t *testing.T) {
 	t.Parallel()
 	g := newGlewlwyd(t, "anna", "ben")
@@ -23,7 +23,8 @@ func TestLoginAtProvider(t *testing.T) {
 	if a.status != http.StatusFound || a.header.Get("Location") != "/hosts?x=1" || b.name() != "anna" {
 		t.Fatalf("a new person: %d %s %q, logged in as %q", a.status, a.body, a.header.Get("Location"), b.name())
 	}
-	if again := s.browser(); again.back(g.approve("anna", again.begin(""))).status != http.StatusFound || again.name() != "anna" {
+	if again := s.browser(); again.back(g.approve("anna", again.begin(""))).status != http.StatusFound ||
+		again.name() != "anna" {
 		t.Error("the same person logs in again as somebody else")
 	}
 	if a := s.raw("GET", "/account", "", "Authorization", basicAuth("anna", "")); a.status != 401 {
@@ -36,17 +37,20 @@ func TestLoginAtProvider(t *testing.T) {
 	if len(list.Items) != 1 || list.Items[0].Issuer != g.issuer || list.Items[0].Subject == "" {
 		t.Fatalf("identities %+v", list)
 	}
-	if a := b.send("DELETE", "/account/identities/"+list.Items[0].UUID, ""); a.status != 409 || !strings.Contains(a.errors(t), "set a password first") {
+	if a := b.send("DELETE", "/account/identities/"+list.Items[0].UUID, ""); a.status != 409 ||
+		!strings.Contains(a.errors(t), "set a password first") {
 		t.Errorf("unlink the only way in: %d %s", a.status, a.body)
 	}
 
 	// Ben has an account here, which a login with the same name does not open.
 	s.user("ben", "users", "acme")
 	b = s.browser()
-	if a := b.back(g.approve("ben", b.begin("/"))); a.status != 409 || b.name() != "" || !strings.Contains(a.errors(t), "link this login") {
+	if a := b.back(g.approve("ben", b.begin("/"))); a.status != 409 || b.name() != "" ||
+		!strings.Contains(a.errors(t), "link this login") {
 		t.Fatalf("a name that is taken: %d %s as %q", a.status, a.body, b.name())
 	}
-	if a := s.raw("POST", "/account/sessions/", `{"cookie": true}`, "Authorization", basicAuth("ben", "ben-password")); a.status == 201 {
+	if a := s.raw("POST", "/account/sessions/", `{"cookie": true}`, "Authorization",
+		basicAuth("ben", "ben-password")); a.status == 201 {
 		for _, c := range (&http.Response{Header: a.header}).Cookies() {
 			b.cookies[c.Name] = c.Value
 		}
@@ -114,17 +118,25 @@ func checkRefusedLogins(t *testing.T, g *glewlwyd) {
 	for what, try := range map[string]func() answer{
 		"a code of another browser's login": func() answer { return victim.back(q) },
 		"no cookie":                         func() answer { return s.browser().back(q) },
-		"another state":                     func() answer { return attacker.back(url.Values{"code": q["code"], "state": {"x"}}) },
-		"no code":                           func() answer { return attacker.back(url.Values{"state": q["state"]}) },
-		"an unknown code":                   func() answer { return attacker.back(url.Values{"code": {"x"}, "state": q["state"]}) },
-		"refused":                           func() answer { return attacker.back(url.Values{"error": {"access_denied"}, "state": q["state"]}) },
+		"another state": func() answer {
+			return attacker.back(url.Values{"code": q["code"], "state": {"x"}})
+		},
+		"no code": func() answer { return attacker.back(url.Values{"state": q["state"]}) },
+		"an unknown code": func() answer {
+			return attacker.back(url.Values{"code": {"x"}, "state": q["state"]})
+		},
+		"refused": func() answer {
+			return attacker.back(url.Values{"error": {"access_denied"}, "state": q["state"]})
+		},
 	} {
 		if a := try(); a.status != 401 {
 			t.Errorf("%s: %d %s", what, a.status, a.body)
 		}
 		attacker.address = s.browser().address
 	}
-	for _, back := range []string{"//evil.example", "https://evil.example", `/\evil.example`, "/a\r\nSet-Cookie: x=y", "/" + strings.Repeat("x", 600)} {
+	for _, back := range []string{
+		"//evil.example", "https://evil.example", `/\evil.example`, "/a\r\nSet-Cookie: x=y", "/" + strings.Repeat("x", 600),
+	} {
 		if a := b.send("GET", "/login/oidc?return="+url.QueryEscape(back), ""); a.status != 400 {
 			t.Errorf("return to %q: %d", back, a.status)
 		}
@@ -133,7 +145,8 @@ func checkRefusedLogins(t *testing.T, g *glewlwyd) {
 		t.Errorf("without a provider: %d %s", a.status, a.body)
 	}
 	gone := withProvider(t, "http://127.0.0.1:1/none", false)
-	if a := gone.raw("GET", "/login/oidc", "", "Authorization", ""); a.status != 503 || !strings.Contains(a.errors(t), "your password") {
+	if a := gone.raw("GET", "/login/oidc", "", "Authorization", ""); a.status != 503 ||
+		!strings.Contains(a.errors(t), "your password") {
 		t.Errorf("a provider that is away: %d %s", a.status, a.body)
 	}
 }

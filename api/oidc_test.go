@@ -27,7 +27,12 @@ const (
 // withProvider returns a site with an OpenID provider.
 func withProvider(t *testing.T, issuer string, register bool) *site {
 	t.Helper()
-	p, err := auth.NewProvider(auth.ProviderConfig{Issuer: issuer, ClientID: "muster", ClientSecret: func() string { return providerSecret }, Scopes: []string{}})
+	p, err := auth.NewProvider(auth.ProviderConfig{
+		Issuer:       issuer,
+		ClientID:     "muster",
+		ClientSecret: func() string { return providerSecret },
+		Scopes:       []string{},
+	})
 	if err != nil {
 		t.Fatal(err)
 	}
@@ -60,7 +65,8 @@ func (b *browser) send(method, path, body string, headers ...string) answer {
 	for name, value := range b.cookies {
 		all = append(all, name+"="+value)
 	}
-	a := b.s.raw(method, path, body, append(headers, "Authorization", "", "Cookie", strings.Join(all, "; "), "Sec-Fetch-Site", "same-origin", "X-Forwarded-For", b.address)...)
+	a := b.s.raw(method, path, body, append(headers, "Authorization", "", "Cookie", strings.Join(all, "; "),
+		"Sec-Fetch-Site", "same-origin", "X-Forwarded-For", b.address)...)
 	for _, c := range (&http.Response{Header: a.header}).Cookies() {
 		b.cookies[c.Name] = c.Value
 		if c.MaxAge < 0 {
@@ -109,17 +115,36 @@ func TestInvalidProviderTokens(t *testing.T) {
 		_ = json.NewEncoder(w).Encode(doc)
 	}
 	mux.HandleFunc("/.well-known/openid-configuration", func(w http.ResponseWriter, _ *http.Request) {
-		write(w, map[string]any{"issuer": issuer, "authorization_endpoint": issuer + "/auth", "token_endpoint": issuer + "/token", "jwks_uri": issuer + "/keys",
-			"id_token_signing_alg_values_supported": []string{"RS256"}})
+		write(w, map[string]any{
+			"issuer":                                issuer,
+			"authorization_endpoint":                issuer + "/auth",
+			"token_endpoint":                        issuer + "/token",
+			"jwks_uri":                              issuer + "/keys",
+			"id_token_signing_alg_values_supported": []string{"RS256"},
+		})
 	})
 	mux.HandleFunc("/keys", func(w http.ResponseWriter, _ *http.Request) {
 		e := []byte{1, 0, 1}
-		write(w, map[string]any{"keys": []any{map[string]any{"kty": "RSA", "kid": "k", "use": "sig", "alg": "RS256",
-			"n": b64(key.N.Bytes()), "e": b64(e)}}})
+		write(w, map[string]any{"keys": []any{map[string]any{
+			"kty": "RSA",
+			"kid": "k",
+			"use": "sig",
+			"alg": "RS256",
+			"n":   b64(key.N.Bytes()),
+			"e":   b64(e),
+		}}})
 	})
 	mux.HandleFunc("/token", func(w http.ResponseWriter, _ *http.Request) {
 		now := time.Now()
-		text := token(jwt.MapClaims{"iss": issuer, "aud": "muster", "sub": "7", "nonce": nonce, "exp": now.Add(time.Hour).Unix(), "iat": now.Unix(), "preferred_username": "carl"})
+		text := token(jwt.MapClaims{
+			"iss":                issuer,
+			"aud":                "muster",
+			"sub":                "7",
+			"nonce":              nonce,
+			"exp":                now.Add(time.Hour).Unix(),
+			"iat":                now.Unix(),
+			"preferred_username": "carl",
+		})
 		write(w, map[string]any{"access_token": "x", "token_type": "bearer", "id_token": text})
 	})
 	server := httptest.NewServer(mux)
@@ -136,7 +161,10 @@ func TestInvalidProviderTokens(t *testing.T) {
 		return text
 	}
 	with := func(name string, value any) func(jwt.MapClaims) string {
-		return func(c jwt.MapClaims) string { c[name] = value; return sign(c) }
+		return func(c jwt.MapClaims) string {
+			c[name] = value
+			return sign(c)
+		}
 	}
 	other, err := rsa.GenerateKey(rand.Reader, 2048)
 	if err != nil {

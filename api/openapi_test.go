@@ -61,7 +61,13 @@ var readContract = sync.OnceValues(func() (*contract, error) {
 	if err != nil {
 		return nil, err
 	}
-	c := &contract{matcher: spec.NewMatcher(spec.Routes()), paths: doc.Paths, components: doc.Components.Schemas, compiler: jsonschema.NewCompiler(), schemas: map[string]*jsonschema.Schema{}}
+	c := &contract{
+		matcher:    spec.NewMatcher(spec.Routes()),
+		paths:      doc.Paths,
+		components: doc.Components.Schemas,
+		compiler:   jsonschema.NewCompiler(),
+		schemas:    map[string]*jsonschema.Schema{},
+	}
 	c.compiler.DefaultDraft(jsonschema.Draft2020)
 	return c, c.compiler.AddResource(contractAt, whole)
 })
@@ -120,7 +126,8 @@ func (c *contract) check(method, path string, request []byte, a answer) error {
 		return fmt.Errorf("%s %s is not in the document", method, at)
 	}
 	var plan struct{ DryRun bool }
-	if a.status == http.StatusOK && (method != http.MethodGet || route.Writes) && json.Unmarshal([]byte(a.body), &plan) == nil && plan.DryRun {
+	if a.status == http.StatusOK && (method != http.MethodGet || route.Writes) &&
+		json.Unmarshal([]byte(a.body), &plan) == nil && plan.DryRun {
 		return c.judge("/components/schemas/Plan", []byte(a.body))
 	}
 	if a.status == http.StatusAccepted && a.body != "" {
@@ -138,8 +145,10 @@ func (c *contract) check(method, path string, request []byte, a answer) error {
 		}
 		return c.judge("/components/schemas/Problem", []byte(a.body))
 	}
-	if op.RequestBody != nil && a.status < 300 && len(request) > 0 && op.RequestBody.Content["application/json"].Schema != nil {
-		if err := c.judge(pointer("paths", at, m, "requestBody", "content", "application/json", "schema"), request); err != nil {
+	if op.RequestBody != nil && a.status < 300 && len(request) > 0 &&
+		op.RequestBody.Content["application/json"].Schema != nil {
+		if err := c.judge(pointer("paths", at, m, "requestBody", "content", "application/json", "schema"),
+			request); err != nil {
 			return fmt.Errorf("the body: %w", err)
 		}
 	}
@@ -154,7 +163,8 @@ func (c *contract) check(method, path string, request []byte, a answer) error {
 		return fmt.Errorf("the media type %q is not documented for %d", kind, a.status)
 	}
 	if content.Schema != nil && kind == "application/json" {
-		if err := c.judge(pointer("paths", at, m, "responses", status, "content", kind, "schema"), []byte(a.body)); err != nil {
+		if err := c.judge(pointer("paths", at, m, "responses", status, "content", kind, "schema"),
+			[]byte(a.body)); err != nil {
 			return fmt.Errorf("the response: %w", err)
 		}
 	}
@@ -171,7 +181,11 @@ func TestContractRefusesUndeclaredResponses(t *testing.T) {
 	}
 	path := spec.Path("/organizations/{org}/environments/{env}/hosts/{host}", host())
 	good := s.raw("GET", path, "")
-	for old, bad := range map[string]string{`"state":"`: `"state":"NOT_`, `"name":`: `"surprise":1,"name":`, `"description":""`: `"description":7`} {
+	for old, bad := range map[string]string{
+		`"state":"`:        `"state":"NOT_`,
+		`"name":`:          `"surprise":1,"name":`,
+		`"description":""`: `"description":7`,
+	} {
 		changed := good
 		changed.body = strings.Replace(good.body, old, bad, 1)
 		if c.check("GET", path, nil, changed) == nil {
@@ -180,7 +194,8 @@ func TestContractRefusesUndeclaredResponses(t *testing.T) {
 	}
 }
 
-// headerInvalidBody marks a request whose body has wrong types on purpose. The server accepts them in fields that it ignores.
+// headerInvalidBody marks a request whose body has wrong types on purpose. The server accepts them in fields that it
+// ignores.
 const headerInvalidBody = "X-Test-Invalid-Body"
 
 // checked fails the test for each request or response that differs from the OpenAPI document.
@@ -191,7 +206,11 @@ func checked(t testing.TB, next http.Handler) http.Handler {
 	}
 	var mu sync.Mutex
 	done := false
-	t.Cleanup(func() { mu.Lock(); done = true; mu.Unlock() })
+	t.Cleanup(func() {
+		mu.Lock()
+		done = true
+		mu.Unlock()
+	})
 	return http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
 		rec := &recorder{ResponseWriter: w, status: http.StatusOK}
 		body := &tee{ReadCloser: r.Body}
@@ -214,7 +233,8 @@ func checked(t testing.TB, next http.Handler) http.Handler {
 		mu.Lock()
 		defer mu.Unlock()
 		if err != nil && !done {
-			t.Errorf("not as the OpenAPI document has it: %s %s: %d %.600s\nsent %.300s\n%v", r.Method, path, rec.status, plain, sent, err)
+			t.Errorf("not as the OpenAPI document has it: %s %s: %d %.600s\nsent %.300s\n%v",
+				r.Method, path, rec.status, plain, sent, err)
 		}
 	})
 }
@@ -227,8 +247,14 @@ type recorder struct {
 }
 
 func (r *recorder) Unwrap() http.ResponseWriter { return r.ResponseWriter }
-func (r *recorder) WriteHeader(status int)      { r.status = status; r.ResponseWriter.WriteHeader(status) }
-func (r *recorder) Write(p []byte) (int, error) { r.b.Write(p); return r.ResponseWriter.Write(p) }
+func (r *recorder) WriteHeader(status int) {
+	r.status = status
+	r.ResponseWriter.WriteHeader(status)
+}
+func (r *recorder) Write(p []byte) (int, error) {
+	r.b.Write(p)
+	return r.ResponseWriter.Write(p)
+}
 
 func (r *recorder) Flush() {
 	if f, ok := r.ResponseWriter.(http.Flusher); ok {

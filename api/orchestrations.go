@@ -12,8 +12,8 @@ import (
 	"github.com/muster-hq/muster/internal/selector"
 )
 
-// orchestrationRunEndpoints returns the endpoints that run orchestrations. The rules check the rights at each host, so the caller needs
-// none at the organization to follow or control a run.
+// orchestrationRunEndpoints returns the endpoints that run orchestrations. The rules check the rights at each host, so
+// the caller needs none at the organization to follow or control a run.
 func orchestrationRunEndpoints() map[string]endpoint {
 	all := map[string]endpoint{
 		"orchestrations.run":      acting(auth.Operate, noSecrets, runOrchestration),
@@ -25,31 +25,38 @@ func orchestrationRunEndpoints() map[string]endpoint {
 			}
 			return list(c.rollouts(r, at).Contexts(o.ID)), nil
 		}),
-		"orchestrations.contexts.show": reading(auth.SeeName, noSecrets, func(c *call, r state.Reader, at scope) (any, error) {
-			ro, err := c.orchestrationRun(r, at)
-			if err != nil {
-				return nil, err
-			}
-			return c.rollouts(r, at).Context(ro), nil
-		}),
+		"orchestrations.contexts.show": reading(auth.SeeName, noSecrets,
+			func(c *call, r state.Reader, at scope) (any, error) {
+				ro, err := c.orchestrationRun(r, at)
+				if err != nil {
+					return nil, err
+				}
+				return c.rollouts(r, at).Context(ro), nil
+			}),
 	}
 	addControls(all, "orchestrations.contexts.", auth.SeeName, controlOrchestration)
 	return all
 }
 
 // addControls adds the endpoints that pause, resume, cancel and restart runs.
-func addControls(all map[string]endpoint, prefix string, need auth.Action, control func(c *call, tx *state.Tx, at scope, verb string) (any, error)) {
+func addControls(
+	all map[string]endpoint,
+	prefix string,
+	need auth.Action,
+	control func(c *call, tx *state.Tx, at scope, verb string) (any, error),
+) {
 	for _, verb := range []string{rollout.VerbPause, rollout.VerbResume, rollout.VerbCancel} {
 		e := acting(need, noSecrets, func(c *call, tx *state.Tx, at scope) (any, error) { return control(c, tx, at, verb) })
 		e.overQuota = verb != rollout.VerbResume
 		all[prefix+verb] = e
 	}
-	all[prefix+rollout.VerbRestart] = changing(need, noSecrets, withBody(func(c *call, tx *state.Tx, at scope, req model.RestartRequest) (any, error) {
-		if req.SkipError {
-			return control(c, tx, at, rollout.VerbSkip)
-		}
-		return control(c, tx, at, rollout.VerbRestart)
-	}))
+	all[prefix+rollout.VerbRestart] = changing(need, noSecrets,
+		withBody(func(c *call, tx *state.Tx, at scope, req model.RestartRequest) (any, error) {
+			if req.SkipError {
+				return control(c, tx, at, rollout.VerbSkip)
+			}
+			return control(c, tx, at, rollout.VerbRestart)
+		}))
 }
 
 // runOrchestration runs an orchestration on its hosts, or on the host in the path.
@@ -72,7 +79,8 @@ func runOrchestration(c *call, tx *state.Tx, at scope) (_ any, err error) {
 	return c.rollouts(tx.Untracked(), at).Context(c.rollout), nil
 }
 
-// orchestrationRun returns the run in the path. A caller who may not see it does not learn whether its orchestration exists.
+// orchestrationRun returns the run in the path. A caller who may not see it does not learn whether its orchestration
+// exists.
 func (c *call) orchestrationRun(r state.Reader, at scope) (*model.RolloutRow, error) {
 	var id string
 	if o, err := lookup.ByName[model.OrchestrationRow](r, at.org.ID, c.params["orch"]); err == nil {
@@ -95,7 +103,8 @@ func controlOrchestration(c *call, tx *state.Tx, at scope, verb string) (any, er
 	if err := c.declareNewPlan(tx, ro); err != nil {
 		return nil, err
 	}
-	if tx.IsDryRun() && ro.Plan != "" && ro.Halt != "" && c.rollout.Halt == "" { // its id accepts what the remaining hosts would get
+	// Its id accepts what the remaining hosts would get.
+	if tx.IsDryRun() && ro.Plan != "" && ro.Halt != "" && c.rollout.Halt == "" {
 		c.selection, err = c.world().PreviewRest(tx, *ro, at.mayRead)
 	}
 	return c.rollouts(tx.Untracked(), at).Context(c.rollout), err
@@ -113,8 +122,9 @@ func selectFor(index *fleet.Index) func(state.Reader, string, model.JobActor, st
 			return nil, err
 		}
 		if selected.Unsafe {
-			return nil, model.Errorf(model.Invalid, "query has bare words, which match parts of names, or an exclusion that may miss its hosts%s: "+
-				"write terms like name:web*, and exclude only hosts that exist", inParentheses(selected.Warnings))
+			return nil, model.Errorf(model.Invalid,
+				"query has bare words, which match parts of names, or an exclusion that may miss its hosts%s: "+
+					"write terms like name:web*, and exclude only hosts that exist", inParentheses(selected.Warnings))
 		}
 		selected.SortByName()
 		for _, h := range selected.Hosts {
@@ -124,8 +134,9 @@ func selectFor(index *fleet.Index) func(state.Reader, string, model.JobActor, st
 	}
 }
 
-// checkProcedures checks the orchestrations and pipelines that a transaction has written. Jobs and triggers run them with the rights of
-// others, on hosts that are not known yet, so their editor needs those rights everywhere. Errors: Invalid, Forbidden.
+// checkProcedures checks the orchestrations and pipelines that a transaction has written. Jobs and triggers run them
+// with the rights of others, on hosts that are not known yet, so their editor needs those rights everywhere. Errors:
+// Invalid, Forbidden.
 func (at scope) checkProcedures(tx *state.Tx) error {
 	may := func(o *model.OrchestrationRow) error {
 		if at.grants.mayEverywhere(needOf(o.Right())) {
@@ -135,7 +146,8 @@ func (at scope) checkProcedures(tx *state.Tx) error {
 		if o.Right() == model.RightExecute {
 			what = "run commands, and so to see secrets,"
 		}
-		return model.Errorf(model.Forbidden, "orchestration %q may run with the rights of others, so you need the right to %s in the whole organization: ask a member of its group users", o.Name, what)
+		return model.Errorf(model.Forbidden, "orchestration %q may run with the rights of others, "+
+			"so you need the right to %s in the whole organization: ask a member of its group users", o.Name, what)
 	}
 	for _, c := range state.Changed[model.OrchestrationRow](tx) {
 		if c.New == nil {
@@ -183,8 +195,12 @@ func (c *call) triggerRuns(tx *state.Tx, at scope) (err error) {
 		if !ok || len(refused.Messages) == 0 {
 			return err
 		}
-		const why = "the setting triggers an orchestration that cannot run, so nothing was done (trigger_orchestration_handler=false leaves it out): "
-		return &model.Error{Code: refused.Code, Messages: append([]string{why + refused.Messages[0]}, refused.Messages[1:]...)}
+		const why = "the setting triggers an orchestration that cannot run, " +
+			"so nothing was done (trigger_orchestration_handler=false leaves it out): "
+		return &model.Error{
+			Code:     refused.Code,
+			Messages: append([]string{why + refused.Messages[0]}, refused.Messages[1:]...),
+		}
 	}
 	c.triggered = triggered{runs, rollout.TriggeredOperations(tx)}
 	return nil

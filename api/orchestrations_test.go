@@ -39,7 +39,10 @@ func (s *site) startProcedure(path string) string {
 func (s *site) seedRuns() names {
 	s.t.Helper()
 	all := names{}
-	for route, path := range map[string]string{"orchestrations": orchestrations + "roll", "pipelines": pipelines + "release"} {
+	for route, path := range map[string]string{
+		"orchestrations": orchestrations + "roll",
+		"pipelines":      pipelines + "release",
+	} {
 		_, id, _ := strings.Cut(s.startProcedure(path), "/contexts/")
 		for _, verb := range []string{"show", "pause", "resume", "cancel", "restart"} {
 			all[route+".contexts."+verb+":ctx"] = id
@@ -60,10 +63,12 @@ func TestRunOfAnOrchestrationIsPlannedFollowedAndControlled(t *testing.T) {
 	t.Parallel()
 	w := newProcedureSite(t)
 	w.play([]exchange{
-		{"PUT", orchestrations + "drain/_run?dry_run=true", "", 200, `{"host":"Dev/h02","operations":[{"position":0,"title":"Run drain on Dev/h00","command":"drain h02"`},
+		{"PUT", orchestrations + "drain/_run?dry_run=true", "", 200,
+			`{"host":"Dev/h02","operations":[{"position":0,"title":"Run drain on Dev/h00","command":"drain h02"`},
 		{"PUT", orchestrations + "drain/_run?dry_run=true&batch=2", "", 200, `"waves":{"batch":"2","maxFailures":1}`},
 		{"PUT", orchestrations + "drain", `{"query": "(a"}`, 400, "query: "},
-		{"PUT", orchestrations + "drain", `{"applicationsOperations": [{"action": "reboot", "for": "9h"}]}`, 400, "from 1s to 2h"},
+		{"PUT", orchestrations + "drain", `{"applicationsOperations": [{"action": "reboot", "for": "9h"}]}`,
+			400, "from 1s to 2h"},
 		{"GET", waveEnv + "/hosts/h01/orchestrations", "", 200, `"count":2`},
 		{"GET", waveEnv + "/hosts/h00/orchestrations", "", 200, `"count":0`},
 		{"GET", orchestrations + "reload/contexts/", "", 200, `"count":0`},
@@ -78,13 +83,17 @@ func TestRunOfAnOrchestrationIsPlannedFollowedAndControlled(t *testing.T) {
 	})
 	w.Settle()
 	w.play([]exchange{
-		{"GET", run, "", 200, `"status":"ERROR","state":"failed","error":"operation 1 of 1: Run handler reload of web: nginx does not start"`},
+		{"GET", run, "", 200,
+			`"status":"ERROR","state":"failed","error":"operation 1 of 1: Run handler reload of web: nginx does not start"`},
 		{"PUT", run + "/_restart", `{"skipError": true}`, 200, `"status":"RUNNING"`},
 	})
 	w.Settle()
-	w.play([]exchange{{"GET", orchestrations + "reload/contexts/", "", 200, `"status":"STOPPED","state":"succeeded","actions":[]`}})
+	w.play([]exchange{{
+		"GET", orchestrations + "reload/contexts/", "", 200, `"status":"STOPPED","state":"succeeded","actions":[]`,
+	}})
 	w.ExpectFiles("h02", "listen 80;")
-	w.expect(w.write("PUT", waveEnv+"/hosts/h00/orchestrations/reload/_run", ""), "succeeded", model.RolloutCounts{Succeeded: 1})
+	w.expect(w.write("PUT", waveEnv+"/hosts/h00/orchestrations/reload/_run", ""),
+		"succeeded", model.RolloutCounts{Succeeded: 1})
 	w.play([]exchange{{"PUT", w.startProcedure(orchestrations+"reload") + "/_cancel", "", 200, `"status":"ERROR"`}})
 }
 
@@ -97,7 +106,8 @@ func TestOrchestrationNeedsTheRightsOfAllItsOperations(t *testing.T) {
 	w.user("nina", model.GroupUsers, "acme")
 	w.join("nina", model.GroupReadonly, "acme/Dev/h02")
 	w.write("POST", orchestrations+"drain/handlers/", `{"name": "on port", "triggers": ["port"]}`)
-	w.write("POST", pipelines, `{"name": "both", "stages": [{"name": "s", "steps": [{"name": "a", "orchestration": "reload"}, {"name": "b", "orchestration": "drain"}]}]}`)
+	w.write("POST", pipelines,
+		`{"name": "both", "stages": [{"name": "s", "steps": [{"name": "a", "orchestration": "reload"}, {"name": "b", "orchestration": "drain"}]}]}`)
 	run := w.startProcedure(orchestrations + "drain")
 	w.failCommands()
 	w.Lead()
@@ -113,10 +123,13 @@ func TestOrchestrationNeedsTheRightsOfAllItsOperations(t *testing.T) {
 		{"audra", "PUT", orchestrations + "drain/_run", "", 403, "on which audra may run commands", "-"},
 		{"audra", "PUT", pipelines + "both/_run", "", 403, "on which audra may run commands", "-"},
 		{"audra", "POST", inAcme + "/jobs/", job, 403, "on which audra may run commands", "-"},
-		{"audra", "POST", inAcme + "/jobs/", `{"name": "j", "action": "RUN_PIPELINE", "input": "organizations/acme/pipelines/both"}`, 403, "may run commands", "-"},
+		{"audra", "POST", inAcme + "/jobs/",
+			`{"name": "j", "action": "RUN_PIPELINE", "input": "organizations/acme/pipelines/both"}`,
+			403, "may run commands", "-"},
 		{"audra", "POST", waveEnv + "/settings/", setPort, 403, "triggers an orchestration that cannot run", "-"},
 		{"audra", "POST", waveEnv + "/settings/?trigger_orchestration_handler=false", setPort, 201, "81", "-"},
-		{"audra", "PUT", orchestrations + "reload", `{"applicationsOperations": [{"action": "command", "argv": ["id"]}]}`, 403, "rights of others", "-"},
+		{"audra", "PUT", orchestrations + "reload", `{"applicationsOperations": [{"action": "command", "argv": ["id"]}]}`,
+			403, "rights of others", "-"},
 		{"audra", "PUT", orchestrations + "drain", `{"query": "*"}`, 403, "rights of others", "-"},
 		{"audra", "PUT", pipelines + "both", `{"description": "mine"}`, 403, "rights of others", "-"},
 		{"audra", "PUT", run + "/_restart", `{}`, 403, "", "-"},
@@ -132,7 +145,8 @@ func TestOrchestrationNeedsTheRightsOfAllItsOperations(t *testing.T) {
 		{"audra", "PUT", inAcme + "/jobs/j/_run", "", 403, "on which audra may run commands", "-"},
 		{"uma", "PUT", run + "/_restart", `{}`, 200, "RUNNING", "-"},
 	} {
-		if a := w.act(c.who, c.method, c.path, c.body); a.status != c.status || !strings.Contains(a.body, c.want) || (c.not != "-" && strings.Contains(a.body, c.not)) {
+		if a := w.act(c.who, c.method, c.path, c.body); a.status != c.status || !strings.Contains(a.body, c.want) ||
+			(c.not != "-" && strings.Contains(a.body, c.not)) {
 			t.Errorf("%s %s as %s: %d %s", c.method, c.path, c.who, a.status, a.body)
 		}
 	}
@@ -144,7 +158,10 @@ func TestOperationBeginsOnlyWhileTheAuthorOfItsRunHasTheRight(t *testing.T) {
 	w.user("tom", model.GroupUsers, "acme")
 	id := w.act("tom", "PUT", orchestrations+"reload/_run", "").header.Get(spec.HeaderRollout)
 	for deleted := false; ; {
-		idle, err := rollout.Runner{Store: w.db, World: rollout.World{May: api.ActorMay}}.Step(t.Context(), state.NewWatchSet())
+		idle, err := rollout.Runner{
+			Store: w.db,
+			World: rollout.World{May: api.ActorMay},
+		}.Step(t.Context(), state.NewWatchSet())
 		w.Must(err)
 		if idle == 0 {
 			continue
@@ -166,20 +183,24 @@ func TestSettingsTriggerAnOrchestrationOnceForEachRequest(t *testing.T) {
 	t.Parallel()
 	w := newProcedureSite(t)
 	w.write("POST", orchestrations+"reload/handlers/", `{"name": "on", "triggers": ["a", "b"]}`)
-	const runs, both = orchestrations + "reload/contexts/", `{"newOrUpdatedSettings": [{"key": "a", "value": 1}, {"key": "b", "value": 1}]}`
+	const runs, both = orchestrations +
+		"reload/contexts/", `{"newOrUpdatedSettings": [{"key": "a", "value": 1}, {"key": "b", "value": 1}]}`
 	w.play([]exchange{{"PUT", waveEnv + "/settings/?dry_run=true", both, 200, "this would start orchestration reload"}})
-	if a := w.raw("PUT", waveEnv+"/settings/", both); !strings.Contains(a.header.Get(spec.HeaderWarning), "this starts orchestration reload") {
+	if a := w.raw("PUT", waveEnv+"/settings/", both); !strings.Contains(a.header.Get(spec.HeaderWarning),
+		"this starts orchestration reload") {
 		t.Errorf("%d %v", a.status, a.header)
 	}
 	w.play([]exchange{
 		{"GET", runs, "", 200, `"count":1,`},
-		{"GET", waveEnv + "/settings/a/impact", "", 200, `"orchestrationHandlerExecution":[{"orchestration":{"name":"reload"`},
+		{"GET", waveEnv + "/settings/a/impact", "", 200,
+			`"orchestrationHandlerExecution":[{"orchestration":{"name":"reload"`},
 		{"PUT", waveEnv + "/settings/", both, 200, ""},
 		{"PUT", waveEnv + "/settings/a?trigger_orchestration_handler=false", `{"value": 2}`, 200, ""},
 		{"POST", waveEnv + "/hosts/h00/settings/", `{"key": "a", "value": 3}`, 201, ""},
 		{"GET", runs, "", 200, `"count":1,`},
 		{"POST", inAcme + "/rollouts/_start", `{"q": "name:h01", "action": "set", "key": "a", "value": 4}`, 200, ""},
-		{"POST", inAcme + "/_apply", `{"site": "s", "writes": [{"method": "DELETE", "path": "` + waveEnv + `/settings/a"}, {"method": "DELETE", "path": "` + waveEnv + `/settings/b"}]}`, 200, ""},
+		{"POST", inAcme + "/_apply", `{"site": "s", "writes": [{"method": "DELETE", "path": "` + waveEnv +
+			`/settings/a"}, {"method": "DELETE", "path": "` + waveEnv + `/settings/b"}]}`, 200, ""},
 	})
 	w.Settle()
 	w.play([]exchange{{"GET", runs, "", 200, `"count":3,`}})
@@ -235,13 +256,18 @@ func TestPipelineIsEditedByItsPartsAndControlled(t *testing.T) {
 func TestJobsRunOrchestrationsAndPipelinesButPassNoOpenRun(t *testing.T) {
 	t.Parallel()
 	w := newProcedureSite(t)
-	w.write("POST", pipelines, `{"name": "p", "stages": [{"name": "s", "steps": [{"name": "a", "orchestration": "reload"}]}]}`)
+	w.write("POST", pipelines,
+		`{"name": "p", "stages": [{"name": "s", "steps": [{"name": "a", "orchestration": "reload"}]}]}`)
 	const all = inAcme + "/jobs/"
 	w.play([]exchange{
-		{"POST", all, `{"name": "x", "action": "RUN_PIPELINE", "input": "organizations/acme/orchestrations/reload"}`, 400, "RUN_PIPELINE takes"},
-		{"POST", all, `{"name": "x", "action": "RUN_PIPELINE", "input": "organizations/acme/pipelines/none"}`, 400, "input: "},
-		{"POST", all, `{"name": "x", "action": "RUN_PIPELINE", "input": "organizations/rival/pipelines/p"}`, 400, "within its own organization"},
-		{"POST", all, `{"name": "o", "action": "RUN_ORCHESTRATION", "input": "organizations/acme/orchestrations/reload", "cron": "* * * * *"}`, 201, ""},
+		{"POST", all, `{"name": "x", "action": "RUN_PIPELINE", "input": "organizations/acme/orchestrations/reload"}`,
+			400, "RUN_PIPELINE takes"},
+		{"POST", all, `{"name": "x", "action": "RUN_PIPELINE", "input": "organizations/acme/pipelines/none"}`,
+			400, "input: "},
+		{"POST", all, `{"name": "x", "action": "RUN_PIPELINE", "input": "organizations/rival/pipelines/p"}`,
+			400, "within its own organization"},
+		{"POST", all,
+			`{"name": "o", "action": "RUN_ORCHESTRATION", "input": "organizations/acme/orchestrations/reload", "cron": "* * * * *"}`, 201, ""},
 		{"POST", all, `{"name": "p", "action": "RUN_PIPELINE", "input": "organizations/acme/pipelines/p"}`, 201, ""},
 		{"PUT", all + "p/_run", "", 200, ""},
 		{"PUT", all + "p/_run", "", 409, "the last run of its pipeline"},

@@ -131,7 +131,13 @@ func problem(err error, requestID string) spec.Problem {
 	if errors.As(err, &other) {
 		status = other.status
 	}
-	p := spec.Problem{Type: "about:blank", Title: http.StatusText(status), Status: status, Code: code, RequestID: requestID}
+	p := spec.Problem{
+		Type:      "about:blank",
+		Title:     http.StatusText(status),
+		Status:    status,
+		Code:      code,
+		RequestID: requestID,
+	}
 	var e *model.Error
 	if code != model.Internal && errors.As(err, &e) {
 		p.Error = make([]string, len(e.Messages))
@@ -163,12 +169,14 @@ func writeError(w http.ResponseWriter, r *http.Request, err error, requestID str
 		}
 		w.Header().Set("Retry-After", strconv.Itoa(int((after+time.Second-1)/time.Second)))
 	}
-	b, _ := json.Marshal(p)                                                                   // cannot fail: it has only strings and numbers
-	_ = reply{status: p.Status, kind: spec.ContentTypeProblem, body: append(b, '\n')}.send(w) // the client may have disconnected
+	// cannot fail: it has only strings and numbers
+	b, _ := json.Marshal(p)
+	// The client may have disconnected.
+	_ = reply{status: p.Status, kind: spec.ContentTypeProblem, body: append(b, '\n')}.send(w)
 }
 
-// fromScript reports whether a page's script sent a request. Browsers send Sec-Fetch-Mode only over TLS and to localhost; elsewhere the
-// Referer shows it.
+// fromScript reports whether a page's script sent a request. Browsers send Sec-Fetch-Mode only over TLS and to
+// localhost; elsewhere the Referer shows it.
 func fromScript(r *http.Request) bool {
 	if mode := r.Header.Get("Sec-Fetch-Mode"); mode != "" {
 		return mode != "navigate"

@@ -22,11 +22,11 @@ type pager interface {
 	Page(after string, limit int) (page any, last string, more bool)
 }
 
-// page returns one page of a list if the parameter limit or cursor is given. Without them a list is complete (contract section 1.3).
-// Values that are no list are returned unchanged.
+// page returns one page of a list if the parameter limit or cursor is given. Without them a list is complete (contract
+// section 1.3). Values that are no list are returned unchanged.
 //
-// A page begins after the identifier of the last item, not after a number of items. So no item is returned twice or left out when
-// others create and delete items.
+// A page begins after the identifier of the last item, not after a number of items. So no item is returned twice or
+// left out when others create and delete items.
 func (c *call) page(epoch uint64, value any) (any, error) {
 	if !c.query.Has("limit") && !c.query.Has("cursor") {
 		return value, nil
@@ -57,18 +57,21 @@ func (c *call) pageBounds(epoch uint64, usual, most int) (limit int, after strin
 	if text := c.query.Get("cursor"); text != "" {
 		from, last, ok := c.parseCursor(text)
 		if !ok {
-			return 0, "", model.Errorf(model.Invalid, "cursor: it belongs to another list or to other parameters, or is damaged: start without a cursor")
+			return 0, "", model.Errorf(model.Invalid,
+				"cursor: it belongs to another list or to other parameters, or is damaged: start without a cursor")
 		}
 		if from != epoch {
-			return 0, "", model.Errorf(model.Gone, "cursor: it belongs to epoch %d, but the cluster was restored or recovered and is in epoch %d: start without a cursor", from, epoch)
+			return 0, "", model.Errorf(model.Gone, "cursor: it belongs to epoch %d, but the cluster was restored or "+
+				"recovered and is in epoch %d: start without a cursor", from, epoch)
 		}
 		after = last
 	}
 	return limit, after, nil
 }
 
-// cursor returns the cursor for the items after an identifier. It has a digest of the path and of the parameters that select items, so
-// that it is not mistaken for another list's. The digest need not stop forgery, since a cursor shows no more than the list does.
+// cursor returns the cursor for the items after an identifier. It has a digest of the path and of the parameters that
+// select items, so that it is not mistaken for another list's. The digest need not stop forgery, since a cursor shows
+// no more than the list does.
 func (c *call) cursor(epoch uint64, after string) string {
 	q := url.Values{}
 	for k, v := range c.query {

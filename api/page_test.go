@@ -67,7 +67,8 @@ func TestListPages(t *testing.T) {
 	first := s.part(hosts + "?limit=2")
 	here := s.url
 	s.url = s.secondServer()
-	if p := s.part(hosts + "?limit=1&cursor=" + first.Cursor); len(p.Items) != 1 || p.Items[0].Name <= first.Items[1].Name {
+	if p := s.part(hosts + "?limit=1&cursor=" + first.Cursor); len(p.Items) != 1 ||
+		p.Items[0].Name <= first.Items[1].Name {
 		t.Errorf("another node goes on with %+v", p)
 	}
 	s.url = here
@@ -109,7 +110,8 @@ func TestBadCursors(t *testing.T) {
 		t.Errorf("a cursor of another list: %d %s", a.status, a.body)
 	}
 	s.db.Restore(t, s.db.Save(t))
-	if a := s.raw("GET", settings+"?cursor="+cursor, ""); a.status != 410 || !strings.Contains(a.errors(t), "belongs to epoch 1, but the cluster was restored") {
+	if a := s.raw("GET", settings+"?cursor="+cursor, ""); a.status != 410 ||
+		!strings.Contains(a.errors(t), "belongs to epoch 1, but the cluster was restored") {
 		t.Errorf("a cursor of the epoch before: %d %s", a.status, a.body)
 	}
 }

@@ -31,12 +31,14 @@ func TestUpdatesAreListedSelectedAndInstalled(t *testing.T) {
 	}
 	reader := s.user("reader", "readonly", "acme")
 	for _, route := range []string{"hosts.patch", "hosts.reboot"} {
-		if err := reader.Call(t.Context(), client.Op{Name: route, Params: host(), Body: struct{}{}}, nil); model.CodeOf(err) != model.Forbidden {
+		if err := reader.Call(t.Context(), client.Op{Name: route, Params: host(), Body: struct{}{}},
+			nil); model.CodeOf(err) != model.Forbidden {
 			t.Errorf("%s by a reader: %v", route, err)
 		}
 	}
 	s.play([]exchange{
-		{"GET", inAcme + "/hosts/?q=updates:any+updates:security+reboot:required", "", 200, `"updates":{"state":"security","pending":2,"security":1,"reboot":true}`},
+		{"GET", inAcme + "/hosts/?q=updates:any+updates:security+reboot:required", "", 200,
+			`"updates":{"state":"security","pending":2,"security":1,"reboot":true}`},
 		{"GET", inAcme + "/hosts/?q=updates:none,unknown", "", 200, `"total":0`},
 		{"GET", inAcme + "/hosts/", "", 200, `{"value":"security","count":1,"q":"updates:security"}`},
 		{"GET", inAcme + "/inventory/packages/?updates=true", "", 200, `"count":2`},

@@ -15,25 +15,32 @@ import (
 
 func pipelineEndpoints() map[string]endpoint {
 	all := objects[model.PipelineRow, model.Pipeline, *model.PipelineRow]{
-		read: auth.Read, change: auth.Operate, secrets: noSecrets,
+		read:    auth.Read,
+		change:  auth.Operate,
+		secrets: noSecrets,
 		doc: func(_ *call, r state.Reader, _ scope, row *model.PipelineRow) model.Pipeline {
 			return document.Pipeline(r, row, lookup.Show{})
 		},
-		create: created(orchestrate.CreatePipeline), update: updated(orchestrate.UpdatePipeline), remove: orchestrate.DeletePipeline,
-		copying: auth.Operate, clone: orchestrate.ClonePipeline,
+		create:  created(orchestrate.CreatePipeline),
+		update:  updated(orchestrate.UpdatePipeline),
+		remove:  orchestrate.DeletePipeline,
+		copying: auth.Operate,
+		clone:   orchestrate.ClonePipeline,
 	}.endpoints()
 	all["pipelines.run"] = acting(auth.Operate, noSecrets, withPipeline(runPipeline))
-	all["pipelines.contexts.list"] = reading(auth.Read, noSecrets, withPipeline(func(c *call, r state.Reader, at scope, p *model.PipelineRow) (any, error) {
-		return list(c.rollouts(r, at).PipelineContexts(p.ID)), nil
-	}))
-	all["pipelines.contexts.show"] = reading(auth.Read, noSecrets, withPipeline(func(c *call, r state.Reader, at scope, p *model.PipelineRow) (any, error) {
-		v := c.rollouts(r, at)
-		run, err := v.GetPipelineRun(p.ID, c.params["ctx"])
-		if err != nil {
-			return nil, err
-		}
-		return v.PipelineContext(run), nil
-	}))
+	all["pipelines.contexts.list"] = reading(auth.Read, noSecrets,
+		withPipeline(func(c *call, r state.Reader, at scope, p *model.PipelineRow) (any, error) {
+			return list(c.rollouts(r, at).PipelineContexts(p.ID)), nil
+		}))
+	all["pipelines.contexts.show"] = reading(auth.Read, noSecrets,
+		withPipeline(func(c *call, r state.Reader, at scope, p *model.PipelineRow) (any, error) {
+			v := c.rollouts(r, at)
+			run, err := v.GetPipelineRun(p.ID, c.params["ctx"])
+			if err != nil {
+				return nil, err
+			}
+			return v.PipelineContext(run), nil
+		}))
 	addControls(all, "pipelines.contexts.", auth.Operate, controlPipeline)
 	maps.Copy(all, stageParts().endpoints("pipelines.stages"))
 	maps.Copy(all, stepParts().endpoints("pipelines.stages.steps"))
@@ -41,7 +48,9 @@ func pipelineEndpoints() map[string]endpoint {
 }
 
 // withPipeline calls f with the pipeline that the path names.
-func withPipeline[R state.Reader](f func(c *call, r R, at scope, p *model.PipelineRow) (any, error)) func(c *call, r R, at scope) (any, error) {
+func withPipeline[R state.Reader](
+	f func(c *call, r R, at scope, p *model.PipelineRow) (any, error),
+) func(c *call, r R, at scope) (any, error) {
 	return func(c *call, r R, at scope) (any, error) {
 		p, err := lookup.ByName[model.PipelineRow](r, at.org.ID, c.params["pipe"])
 		if err != nil {
@@ -87,7 +96,8 @@ func controlPipeline(c *call, tx *state.Tx, at scope, verb string) (any, error) 
 	return c.rollouts(tx.Untracked(), at).PipelineContext(run), nil
 }
 
-// pipelineParts describes the stages of a pipeline, or the steps of a stage. Their endpoints edit the document of the pipeline.
+// pipelineParts describes the stages of a pipeline, or the steps of a stage. Their endpoints edit the document of the
+// pipeline.
 type pipelineParts[D any] struct {
 	param  string                                         // of the path, and the word for a part
 	all    func(c *call, p *model.Pipeline) (*[]D, error) // returns the parts that the path names
@@ -97,7 +107,8 @@ type pipelineParts[D any] struct {
 
 func stageParts() pipelineParts[model.Stage] {
 	return pipelineParts[model.Stage]{
-		param: "stage", owner: "pipe",
+		param:  "stage",
+		owner:  "pipe",
 		all:    func(_ *call, p *model.Pipeline) (*[]model.Stage, error) { return &p.Stages, nil },
 		fields: func(s *model.Stage) (string, *int, *string) { return s.Name, &s.Order, &s.Pipeline },
 	}
@@ -105,7 +116,8 @@ func stageParts() pipelineParts[model.Stage] {
 
 func stepParts() pipelineParts[model.Step] {
 	return pipelineParts[model.Step]{
-		param: "step", owner: "stage",
+		param: "step",
+		owner: "stage",
 		all: func(c *call, p *model.Pipeline) (*[]model.Step, error) {
 			i, err := stageParts().index(p.Stages, c.params["stage"])
 			if err != nil {
@@ -119,7 +131,10 @@ func stepParts() pipelineParts[model.Step] {
 
 // index returns the place of the part with a name. Error: NotFound.
 func (k pipelineParts[D]) index(parts []D, name string) (int, error) {
-	i := slices.IndexFunc(parts, func(part D) bool { own, _, _ := k.fields(&part); return own == name })
+	i := slices.IndexFunc(parts, func(part D) bool {
+		own, _, _ := k.fields(&part)
+		return own == name
+	})
 	if i < 0 {
 		return 0, model.Errorf(model.NotFound, "there is no %s %.80q", k.param, name)
 	}
@@ -215,13 +230,15 @@ func (k pipelineParts[D]) remove(c *call, parts *[]D) (string, error) {
 
 func (k pipelineParts[D]) endpoints(route string) map[string]endpoint {
 	return map[string]endpoint{
-		route + ".list": reading(auth.Read, noSecrets, withPipeline(func(c *call, r state.Reader, _ scope, p *model.PipelineRow) (any, error) {
-			parts, err := k.shown(c, r, p)
-			return list(parts), err
-		})),
-		route + ".show": reading(auth.Read, noSecrets, withPipeline(func(c *call, r state.Reader, _ scope, p *model.PipelineRow) (any, error) {
-			return k.show(c, r, p, c.params[k.param])
-		})),
+		route + ".list": reading(auth.Read, noSecrets,
+			withPipeline(func(c *call, r state.Reader, _ scope, p *model.PipelineRow) (any, error) {
+				parts, err := k.shown(c, r, p)
+				return list(parts), err
+			})),
+		route + ".show": reading(auth.Read, noSecrets,
+			withPipeline(func(c *call, r state.Reader, _ scope, p *model.PipelineRow) (any, error) {
+				return k.show(c, r, p, c.params[k.param])
+			})),
 		route + ".create": creating(auth.Operate, noSecrets, k.editing(k.create)),
 		route + ".update": changing(auth.Operate, noSecrets, k.editing(k.update)),
 		route + ".delete": acting(auth.Operate, noSecrets, k.editing(k.remove)),

@@ -17,7 +17,8 @@ import (
 //
 //   - one is a hash of the request,
 //   - three are a hash of the request and all hosts, and decide whether the plan still holds,
-//   - the others are checksums of a Reed-Solomon code over the hosts. They locate the hosts that differ, so no node has to store a plan.
+//   - the others are checksums of a Reed-Solomon code over the hosts. They locate the hosts that differ, so no node has
+//     to store a plan.
 const (
 	planPrime    = 1<<20 - 3
 	planDigits   = 4
@@ -31,7 +32,8 @@ type planID []uint64
 
 // parsePlanID returns false for a string that is no plan id.
 func parsePlanID(text string) (id planID, ok bool) {
-	if n := len(text) / planDigits; len(text)%planDigits != 0 || n < planHashes+minChecksums || n > planHashes+maxChecksums {
+	if n := len(text) / planDigits; len(text)%planDigits != 0 ||
+		n < planHashes+minChecksums || n > planHashes+maxChecksums {
 		return nil, false
 	}
 	for digits := range slices.Chunk([]byte(text), planDigits) {
@@ -53,7 +55,8 @@ func (id planID) String() string {
 	return b.String()
 }
 
-// planKey is the secret for the plans of one request. The ids of two requests are unrelated, so comparing them tests no guess at a secret.
+// planKey is the secret for the plans of one request. The ids of two requests are unrelated, so comparing them tests no
+// guess at a secret.
 type planKey []byte
 
 // keyedHash returns the HMAC of a list of strings.
@@ -101,8 +104,9 @@ func (k planKey) checksums(hosts orchestrate.Digests, n int) []uint64 {
 	return sums
 }
 
-// differences returns the hosts that differ between an earlier plan of the request and hosts, and how many there are. others are the hosts
-// that only the earlier plan may have had; one that is in neither is only counted. The count is 0 if too many differ to locate them.
+// differences returns the hosts that differ between an earlier plan of the request and hosts, and how many there are.
+// others are the hosts that only the earlier plan may have had; one that is in neither is only counted. The count is 0
+// if too many differ to locate them.
 func (k planKey) differences(earlier planID, hosts orchestrate.Digests, others []string) (found []string, count int) {
 	sums := k.checksums(hosts, len(earlier)-planHashes) // only the hosts that differ remain in them
 	for j := range sums {
@@ -146,8 +150,8 @@ func (k planKey) explain(sums []uint64, hosts []string) bool {
 	return slices.Max(sums) == 0
 }
 
-// locatorOf returns the polynomial, highest power first, whose roots are the positions of the hosts in checksums. It is right if these are
-// less than half as many as the checksums. This is the Berlekamp-Massey algorithm without divisions.
+// locatorOf returns the polynomial, highest power first, whose roots are the positions of the hosts in checksums. It is
+// right if these are less than half as many as the checksums. This is the Berlekamp-Massey algorithm without divisions.
 func locatorOf(sums []uint64) []uint64 {
 	locator := make([]uint64, len(sums)+1)
 	previous := make([]uint64, len(sums)+1)

@@ -24,8 +24,10 @@ func TestPlanIDLocatesTheHostsThatDiffer(t *testing.T) {
 		hosts, edited, added, removed, deleted int
 		located                                bool
 	}{
-		{0, 0, 1, 0, 0, true}, {1, 1, 0, 0, 0, true}, {1, 0, 0, 1, 0, true}, {3, 2, 1, 0, 1, true}, {16, 16, 0, 0, 0, true}, {14, 11, 2, 0, 0, true},
-		{2000, 1, 0, 0, 0, true}, {2000, 8, 0, 0, 0, true}, {2000, 2, 2, 2, 2, true}, {2000, 9, 0, 0, 0, false}, {17, 17, 0, 0, 0, false},
+		{0, 0, 1, 0, 0, true}, {1, 1, 0, 0, 0, true}, {1, 0, 0, 1, 0, true}, {3, 2, 1, 0, 1, true},
+		{16, 16, 0, 0, 0, true}, {14, 11, 2, 0, 0, true},
+		{2000, 1, 0, 0, 0, true}, {2000, 8, 0, 0, 0, true}, {2000, 2, 2, 2, 2, true},
+		{2000, 9, 0, 0, 0, false}, {17, 17, 0, 0, 0, false},
 	} {
 		old := numberedDigests(c.hosts)
 		id, ok := parsePlanID(key.id(old).String())

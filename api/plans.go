@@ -18,7 +18,8 @@ import (
 	"github.com/muster-hq/muster/fsm/state"
 )
 
-// unplannedParams returns the parameters that do not change what a write does, so that they may differ from those of its dry run.
+// unplannedParams returns the parameters that do not change what a write does, so that they may differ from those of
+// its dry run.
 func unplannedParams() []string {
 	return []string{"dry_run", spec.ParamPlan, "wait", "obfuscate", "at", "emergency"}
 }
@@ -32,7 +33,8 @@ type triedPlan struct {
 	at  scope
 }
 
-// validatePlanParameter returns Invalid if the parameter plan cannot bind the request. Ignoring it would execute a write that nobody has seen.
+// validatePlanParameter returns Invalid if the parameter plan cannot bind the request. Ignoring it would execute a
+// write that nobody has seen.
 func (c *call) validatePlanParameter() error {
 	given := c.query[spec.ParamPlan]
 	if len(given) == 0 || !c.route.Built() || !c.endpoint.changes(c.req.Method) {
@@ -42,13 +44,15 @@ func (c *call) validatePlanParameter() error {
 		return model.Errorf(model.Invalid, "plan: this request has no plan: leave the parameter out; nothing was done")
 	}
 	if _, ok := parsePlanID(given[0]); !ok || len(given) > 1 {
-		return model.Errorf(model.Invalid, "plan: %.100q is not the id of a plan: give the whole id that a dry run has returned, once; nothing was done", given[0])
+		return model.Errorf(model.Invalid,
+			"plan: %.100q is not the id of a plan: give the whole id that a dry run has returned, once; nothing was done",
+			given[0])
 	}
 	return nil
 }
 
-// checkPlan returns the digests of the write's hosts if its plan is still the one in the parameter plan, and nil without the parameter.
-// Errors: Conflict, and those of the write.
+// checkPlan returns the digests of the write's hosts if its plan is still the one in the parameter plan, and nil
+// without the parameter. Errors: Conflict, and those of the write.
 //
 // The reads of the dry run are not tracked. The write itself reads the same rows, or leaves its hosts to a rollout.
 func (c *call) checkPlan(tx *state.Tx) (orchestrate.Digests, error) {
@@ -62,7 +66,8 @@ func (c *call) checkPlan(tx *state.Tx) (orchestrate.Digests, error) {
 	return now.Hosts, c.comparePlan(tx.Before(), now)
 }
 
-// bindRollout makes the write's rollout, and those of its pipeline or triggers, compare each host with the result of checkPlan.
+// bindRollout makes the write's rollout, and those of its pipeline or triggers, compare each host with the result of
+// checkPlan.
 func (c *call) bindRollout(tx *state.Tx, hosts orchestrate.Digests) error {
 	if hosts == nil {
 		return nil
@@ -73,7 +78,8 @@ func (c *call) bindRollout(tx *state.Tx, hosts orchestrate.Digests) error {
 	return rollout.Bind(tx, c.rollout.Key(), hosts)
 }
 
-// tryPlan does a dry run of the write on a view, and renders all its hosts. The body must be read and prepared. It leaves c as it was.
+// tryPlan does a dry run of the write on a view, and renders all its hosts. The body must be read and prepared. It
+// leaves c as it was.
 func (c *call) tryPlan(view *state.View) (p triedPlan, err error) {
 	trial := *c
 	trial.header = http.Header{}
@@ -91,13 +97,14 @@ func (c *call) planOf(ctx context.Context, tx *state.Tx, at scope) (p triedPlan,
 		return p, err
 	}
 	p.at = at
-	p.key = keyedHash(planSecret(tx.Before(), at), slices.Concat(c.plannedRequest(), rollout.Terms(tx), c.overwritten(tx))...)
+	p.key = keyedHash(planSecret(tx.Before(), at),
+		slices.Concat(c.plannedRequest(), rollout.Terms(tx), c.overwritten(tx))...)
 	p.ID = p.key.id(p.Hosts).String()
 	return p, nil
 }
 
-// overwritten returns the versions of the settings and objects that a site replaces or deletes. Hosts get the same whatever these were, so
-// without them a plan would undo an edit that its reviewer has not seen.
+// overwritten returns the versions of the settings and objects that a site replaces or deletes. Hosts get the same
+// whatever these were, so without them a plan would undo an edit that its reviewer has not seen.
 func (c *call) overwritten(tx *state.Tx) (terms []string) {
 	if c.site == "" {
 		return nil
@@ -111,7 +118,8 @@ func (c *call) overwritten(tx *state.Tx) (terms []string) {
 		oldVersions(state.Changed[model.ApplicationRow](tx), func(r *model.ApplicationRow) model.Object { return r.Object }),
 		oldVersions(state.Changed[model.EnvironmentRow](tx), func(r *model.EnvironmentRow) model.Object { return r.Object }),
 		oldVersions(state.Changed[model.RoleRow](tx), func(r *model.RoleRow) model.Object { return r.Object }),
-		oldVersions(state.Changed[model.OrchestrationRow](tx), func(r *model.OrchestrationRow) model.Object { return r.Object }),
+		oldVersions(state.Changed[model.OrchestrationRow](tx),
+			func(r *model.OrchestrationRow) model.Object { return r.Object }),
 		oldVersions(state.Changed[model.PipelineRow](tx), func(r *model.PipelineRow) model.Object { return r.Object }))
 }
 
@@ -126,9 +134,11 @@ func oldVersions[T any](changes []state.RowChange[T], object func(*T) model.Obje
 	return terms
 }
 
-// planID returns the id for the response to a dry run, after comparing it with the parameter plan. It is "" if the hosts take too long.
+// planID returns the id for the response to a dry run, after comparing it with the parameter plan. It is "" if the
+// hosts take too long.
 func (c *call) planID(tx *state.Tx, at scope) (string, error) {
-	ctx, cancel := context.WithTimeout(c.req.Context(), c.srv.cfg.Timeout/3) // the write needs this time again, besides its own
+	// The write needs this time again, besides its own.
+	ctx, cancel := context.WithTimeout(c.req.Context(), c.srv.cfg.Timeout/3)
 	defer cancel()
 	start := time.Now()
 	p, err := c.planOf(ctx, tx, at)
@@ -190,7 +200,8 @@ func (c *call) plannedBody() []byte {
 	return model.ToJSON(fields)
 }
 
-// comparePlan returns Conflict unless the parameter plan is the id of now. The error names hosts that the caller may read.
+// comparePlan returns Conflict unless the parameter plan is the id of now. The error names hosts that the caller may
+// read.
 func (c *call) comparePlan(view *state.View, now triedPlan) error {
 	const again = "; nothing was done: review a new dry run"
 	given, _ := parsePlanID(c.query.Get(spec.ParamPlan)) // it was validated
@@ -204,7 +215,8 @@ func (c *call) comparePlan(view *state.View, now triedPlan) error {
 		text = "the plan is of another request: its arguments, its waves, or the objects that it writes differ" + again
 		list = ". This request would change these hosts"
 	} else if now.at.org != nil {
-		found, count := now.key.differences(given, now.Hosts, state.Keys[model.HostRow](view, model.HostsOfOrganization(now.at.org.ID)))
+		found, count := now.key.differences(given, now.Hosts,
+			state.Keys[model.HostRow](view, model.HostsOfOrganization(now.at.org.ID)))
 		if count > len(found) {
 			text = fmt.Sprintf("the plan has changed, and %d of its hosts no longer exist%s", count-len(found), again)
 		}
@@ -223,5 +235,8 @@ func (c *call) comparePlan(view *state.View, now triedPlan) error {
 		return model.Errorf(model.Conflict, "%s", text)
 	}
 	slices.SortFunc(hosts, func(a, b *model.HostRow) int { return cmp.Compare(a.Name, b.Name) })
-	return c.namingHosts(view, now.at, &orchestrate.InUseError{Hosts: hosts, Refused: model.Errorf(model.Conflict, "%s%s", text, list)})
+	return c.namingHosts(view, now.at, &orchestrate.InUseError{
+		Hosts:   hosts,
+		Refused: model.Errorf(model.Conflict, "%s%s", text, list),
+	})
 }

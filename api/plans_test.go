@@ -33,7 +33,8 @@ func (w *waveSite) refused(method, path, body, text string, hosts ...string) {
 	before := w.db.Local().Index()
 	var p spec.Problem
 	a := w.raw(method, path, body)
-	if json.Unmarshal([]byte(a.body), &p) != nil || a.status != 409 || !strings.Contains(p.Error[0], text) || !slices.Equal(p.Error[1:], hosts) {
+	if json.Unmarshal([]byte(a.body), &p) != nil || a.status != 409 ||
+		!strings.Contains(p.Error[0], text) || !slices.Equal(p.Error[1:], hosts) {
 		w.t.Errorf("%s %s: %d %s, want %q and %q", method, path, a.status, a.body, text, hosts)
 	}
 	if w.db.Local().Index() != before {
@@ -75,7 +76,8 @@ func TestPlanHoldsAfterUnrelatedEditsAndForAnotherCaller(t *testing.T) {
 	w.write("PUT", inAcme+"/applications/web", `{"description": "edited"}`)
 	w.write("PUT", waveEnv+"/hosts/h00/applications/web/services/nginx/_restart", "")
 	w.Settle()
-	if a := w.raw("PUT", bound+"&wait=false", strings.ReplaceAll(port8443, " ", ""), "Authorization", basicAuth("ann", "ann-password")); a.status != 200 {
+	if a := w.raw("PUT", bound+"&wait=false", strings.ReplaceAll(port8443, " ", ""), "Authorization",
+		basicAuth("ann", "ann-password")); a.status != 200 {
 		t.Fatalf("%d %s", a.status, a.body)
 	}
 	w.Settle()
@@ -116,7 +118,8 @@ func TestRefusalOfAPlanNamesNoHiddenHost(t *testing.T) {
 	w.join("ann", "no access", "acme/Dev/h01")
 	bound := devSettings + "&plan=" + w.plan("PUT", devSettings, port8443).ID
 	w.setTemplate("edited ${port}", "")
-	if a := w.raw("PUT", bound, port8443, "Authorization", basicAuth("ann", "ann-password")); a.status != 409 || !strings.Contains(a.body, "Dev/h00") || strings.Contains(a.body, "h01") {
+	if a := w.raw("PUT", bound, port8443, "Authorization", basicAuth("ann", "ann-password")); a.status != 409 ||
+		!strings.Contains(a.body, "Dev/h00") || strings.Contains(a.body, "h01") {
 		t.Errorf("%d %s", a.status, a.body)
 	}
 }
@@ -126,7 +129,9 @@ func TestInvalidPlanIsRefused(t *testing.T) {
 	w := newWaveSite(t, 1)
 	id := w.plan("PUT", devSettings, port8443).ID
 	before := w.db.Local().Index()
-	for _, query := range []string{"plan=", "plan=" + id[:12], "plan=" + id + "0", "plan=" + id + "&plan=" + id, "plan=" + strings.Repeat("z", len(id))} {
+	for _, query := range []string{
+		"plan=", "plan=" + id[:12], "plan=" + id + "0", "plan=" + id + "&plan=" + id, "plan=" + strings.Repeat("z", len(id)),
+	} {
 		w.play([]exchange{{"PUT", devSettings + "&" + query, port8443, 400, "is not the id of a plan"}})
 	}
 	w.play([]exchange{{"POST", "/cluster/leave?plan=" + id, "", 400, "this request has no plan"}})
@@ -158,7 +163,8 @@ func TestEditBetweenReviewAndTurnStopsAnAction(t *testing.T) {
 			t.Errorf("the plan of the resume: %s", text)
 		}
 		w.editMotd("edited again")
-		w.refused("PUT", at+"/_resume?plan="+reviewed.ID, "", "These hosts differ", []string{"Dev/h00", "Dev/h01", "Dev/h02"}[stopped.Succeeded:]...)
+		w.refused("PUT", at+"/_resume?plan="+reviewed.ID, "", "These hosts differ",
+			[]string{"Dev/h00", "Dev/h01", "Dev/h02"}[stopped.Succeeded:]...)
 		w.write("PUT", at+"/_resume?plan="+w.plan("PUT", at+"/_resume?", "").ID, "")
 		w.expect(at, "succeeded", hostCounts{Succeeded: 3})
 		w.play([]exchange{{"GET", waveEnv + "/hosts/h02/applications/motd/files/motd", "", 200, "edited again"}})
@@ -190,10 +196,12 @@ func TestBoundActionOnHostsThatLinkToEachOtherDoesNotStopItself(t *testing.T) {
 	t.Parallel()
 	w := newWaveSite(t, 2)
 	w.setTemplate("${port} ${peer!}", "")
-	w.write("POST", waveEnv+"/hosts/h01/settings/", `{"key": "peer", "link": "organizations/acme/environments/Dev/hosts/h00/settings/port", "value": "0"}`)
+	w.write("POST", waveEnv+"/hosts/h01/settings/",
+		`{"key": "peer", "link": "organizations/acme/environments/Dev/hosts/h00/settings/port", "value": "0"}`)
 	w.Settle()
 	const set = `{"q": "name:h00,h01", "action": "set", "key": "port", "value": "81"}`
-	w.expect(w.write("POST", runOnHosts+"?batch=1&plan="+w.plan("POST", runOnHosts+"?batch=1", set).ID, set), "succeeded", hostCounts{Succeeded: 2})
+	w.expect(w.write("POST", runOnHosts+"?batch=1&plan="+w.plan("POST", runOnHosts+"?batch=1", set).ID, set),
+		"succeeded", hostCounts{Succeeded: 2})
 }
 
 // Each write refuses the plan of another request, and two of its dry runs have the same id.
@@ -263,7 +271,8 @@ func TestPlanIDShowsThatASecretChangedButNotWhatATemplateDoesWithIt(t *testing.T
 	for key, differs := range map[string]bool{"toggle": true, "tls_key": true, "unrelated": false} {
 		right := id("a")
 		wrong := id("b")
-		w.write("PUT", devSettings, `{"newOrUpdatedSettings": [{"key": "`+key+`", "value": "another", "schema": {"secret": true}}]}`)
+		w.write("PUT", devSettings,
+			`{"newOrUpdatedSettings": [{"key": "`+key+`", "value": "another", "schema": {"secret": true}}]}`)
 		a := id("a") != right
 		b := id("b") != wrong
 		if a != differs || b != differs {

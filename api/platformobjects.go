@@ -14,11 +14,18 @@ import (
 
 // Platforms asks platforms what they have and can do.
 type Platforms interface {
-	// Test checks the settings of a new platform. admin is set for an administrator of the site. Errors: Forbidden, Invalid (with one
-	// message per problem).
-	Test(ctx context.Context, r state.Reader, orgID string, doc model.Platform, admin bool, manages orchestrate.Manages) error
-	// CheckWrite refuses platforms and settings in a transaction that would give the caller a hypervisor, and returns warnings about
-	// those that do not reach existing machines at once. It asks no platform. Error: Forbidden.
+	// Test checks the settings of a new platform. admin is set for an administrator of the site. Errors: Forbidden,
+	// Invalid (with one message per problem).
+	Test(
+		ctx context.Context,
+		r state.Reader,
+		orgID string,
+		doc model.Platform,
+		admin bool,
+		manages orchestrate.Manages,
+	) error
+	// CheckWrite refuses platforms and settings in a transaction that would give the caller a hypervisor, and returns
+	// warnings about those that do not reach existing machines at once. It asks no platform. Error: Forbidden.
 	CheckWrite(tx *state.Tx, admin bool) (warnings []string, err error)
 	// Check returns Conflict, with one message per problem, if the machine that a dry run has begun to provision cannot
 	// be created, or the one that it has begun to destroy must stay. It calls rendered before it waits for the platform.
@@ -40,12 +47,22 @@ func platformObjectEndpoints() map[string]endpoint {
 	return map[string]endpoint{
 		"platforms.machines.list": reading(auth.Read, noSecrets, listPlatformObjects),
 		"platforms.dhcp.show":     reading(auth.Read, noSecrets, showDHCP),
-		"platforms.machines.delete": {need: auth.Operate, secrets: noSecrets, prepare: deleteOrphan, write: func(*call, *state.Tx, scope) (any, error) {
-			return nil, nil // the transaction holds the audit record
-		}},
-		"host.machine.adopt": {need: auth.Operate, secrets: noSecrets, prepare: findOrphan, write: func(c *call, tx *state.Tx, at scope) (any, error) {
-			return c.instance(tx, at, orchestrate.AdoptMachine(tx, at.org.ID, at.host.ID, *c.orphan))
-		}},
+		"platforms.machines.delete": {
+			need:    auth.Operate,
+			secrets: noSecrets,
+			prepare: deleteOrphan,
+			write: func(*call, *state.Tx, scope) (any, error) {
+				return nil, nil // the transaction holds the audit record
+			},
+		},
+		"host.machine.adopt": {
+			need:    auth.Operate,
+			secrets: noSecrets,
+			prepare: findOrphan,
+			write: func(c *call, tx *state.Tx, at scope) (any, error) {
+				return c.instance(tx, at, orchestrate.AdoptMachine(tx, at.org.ID, at.host.ID, *c.orphan))
+			},
+		},
 		"host.machine.timeline.show": {need: auth.Read, secrets: noSecrets, outlivesHost: true, read: showMachineTimeline},
 	}
 }
@@ -204,9 +221,11 @@ func showMachineTimeline(c *call, r state.Reader, at scope) (any, error) {
 		if e.Result != model.StepFailed {
 			continue
 		}
-		if w, ok := state.Get[model.MachineWork](r, e.Instance); ok && w.HostID == at.host.ID && w.Console != "" && at.role.May(auth.Operate) {
+		if w, ok := state.Get[model.MachineWork](r, e.Instance); ok && w.HostID == at.host.ID &&
+			w.Console != "" && at.role.May(auth.Operate) {
 			lines := strings.Split(strings.TrimSpace(w.Console), "\n")
-			entries[n].Text += "\nThe machine's output ends with:\n" + strings.Join(lines[max(len(lines)-consoleLines, 0):], "\n")
+			entries[n].Text += "\nThe machine's output ends with:\n" +
+				strings.Join(lines[max(len(lines)-consoleLines, 0):], "\n")
 		}
 		break
 	}

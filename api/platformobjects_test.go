@@ -45,12 +45,14 @@ func TestTimelineAndPlatformObjectsFollowTheRights(t *testing.T) {
 		return orchestrate.RecordInstallerReport(tx, instance.UUID, "failed", "no disk")
 	})
 	for name, c := range map[string]struct{ shown, hidden string }{
-		"host.machine.timeline.show": {"the installer has failed", "no disk"}, "platforms.machines.list": {"idle", "gold"},
+		"host.machine.timeline.show": {"the installer has failed", "no disk"},
+		"platforms.machines.list":    {"idle", "gold"},
 	} {
 		var all, some []byte
 		s.call(s.admin, client.Op{Name: name, Params: params}, &all)
 		s.call(reader, client.Op{Name: name, Params: params}, &some)
-		if !strings.Contains(string(all), c.hidden) || !strings.Contains(string(some), c.shown) || strings.Contains(string(some), c.hidden) {
+		if !strings.Contains(string(all), c.hidden) || !strings.Contains(string(some), c.shown) ||
+			strings.Contains(string(some), c.hidden) {
 			t.Errorf("%s: the administrator gets %s, the reader %s", name, all, some)
 		}
 	}
@@ -60,7 +62,8 @@ func TestTimelineAndPlatformObjectsFollowTheRights(t *testing.T) {
 		{"GET", at + "new/machine/timeline", "", 200, `"step":"destroy"`},
 		{"GET", at + "never/machine/timeline", "", 404, "no host"},
 	})
-	if err := neighbor.Call(t.Context(), client.Op{Name: "host.machine.timeline.show", Params: params}, nil); model.CodeOf(err) != model.NotFound {
+	if err := neighbor.Call(t.Context(), client.Op{Name: "host.machine.timeline.show", Params: params},
+		nil); model.CodeOf(err) != model.NotFound {
 		t.Errorf("the user of another host reads the timeline of a deleted one: %v", err)
 	}
 }

@@ -26,7 +26,8 @@ const (
 // Prediction says what a task would do to a machine, with the fields of model.PlanTask.
 type Prediction struct{ Effect, Detail, Error string }
 
-// addPredictions asks agents what the tasks of a dry run would remove, restore and refuse. Only they know what was there before.
+// addPredictions asks agents what the tasks of a dry run would remove, restore and refuse. Only they know what was
+// there before.
 func (c *call) addPredictions(r state.Reader, at scope, p *model.Plan) {
 	ctx, cancel := context.WithTimeout(c.req.Context(), previewTimeout)
 	defer cancel()
@@ -50,10 +51,13 @@ func (c *call) addPredictions(r state.Reader, at scope, p *model.Plan) {
 			err := errors.New("files of the machine may contain secrets that you may not see")
 			if visible {
 				// Try recovers from a refused admission, which would end the process in this goroutine.
-				err = state.DryRun(state.Committed(r), "").Try(func(*state.Tx) error { return c.predict(ctx, r, h.ID, tasks, shown) })
+				err = state.DryRun(state.Committed(r), "").Try(func(*state.Tx) error {
+					return c.predict(ctx, r, h.ID, tasks, shown)
+				})
 			}
 			if err != nil {
-				h.Warning = "what would be removed, restored or refused is unknown, since the machine cannot be asked: " + err.Error()
+				h.Warning = "what would be removed, restored or refused is unknown, since the machine cannot be asked: " +
+					err.Error()
 			} else if len(state.Keys[model.Change](r, model.OpenChangesOf(h.ID))) > 0 {
 				h.Warning = "this describes the machine as it is now, but earlier changes are not done yet"
 			}
@@ -74,15 +78,22 @@ func refusal(r state.Reader, h *model.PlanHost) error {
 	return nil
 }
 
-// tasksToPredict returns the tasks of all changes of a host as one list, and where each is shown. It returns none unless one releases a
-// resource or concerns a package or an entry. Contents and secrets are left out.
+// tasksToPredict returns the tasks of all changes of a host as one list, and where each is shown. It returns none
+// unless one releases a resource or concerns a package or an entry. Contents and secrets are left out.
 func tasksToPredict(h *model.PlanHost) (tasks []model.Task, shown []*model.PlanTask) {
 	needed := false
 	for _, change := range h.Changes {
 		first := len(tasks)
 		for i, t := range change.Planned {
 			needed = needed || t.Verb == plan.VerbRelease || t.Collection == model.TypePackages || t.Place != ""
-			q := model.Task{Collection: t.Collection, Resource: t.Resource, Verb: t.Verb, Action: t.Action, Purge: t.Purge, Dropped: t.Dropped}
+			q := model.Task{
+				Collection: t.Collection,
+				Resource:   t.Resource,
+				Verb:       t.Verb,
+				Action:     t.Action,
+				Purge:      t.Purge,
+				Dropped:    t.Dropped,
+			}
 			if t.Collection != model.TypeUsers && (t.Place == "" || (!t.Secret && t.Fail == "")) {
 				q.Want = t.Want
 			}
@@ -102,7 +113,9 @@ func tasksToPredict(h *model.PlanHost) (tasks []model.Task, shown []*model.PlanT
 	return tasks, shown
 }
 
-func (c *call) predict(ctx context.Context, r state.Reader, hostID string, tasks []model.Task, shown []*model.PlanTask) error {
+func (c *call) predict(
+	ctx context.Context, r state.Reader, hostID string, tasks []model.Task, shown []*model.PlanTask,
+) error {
 	if c.srv.cfg.Agents == nil {
 		return errors.New("this server does not talk to agents")
 	}

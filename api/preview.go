@@ -11,11 +11,17 @@ import (
 )
 
 func previewEndpoints() map[string]endpoint {
-	return map[string]endpoint{"host.preview": {need: auth.Read, body: objectBody, secrets: marksSecrets, audit: changesNothing, run: previewTemplate}}
+	return map[string]endpoint{"host.preview": {
+		need:    auth.Read,
+		body:    objectBody,
+		secrets: marksSecrets,
+		audit:   changesNothing,
+		run:     previewTemplate,
+	}}
 }
 
-// previewTemplate renders a template for a host and stores nothing. Callers who may not see secrets see a mask, which conditions
-// and loops in the template get, too.
+// previewTemplate renders a template for a host and stores nothing. Callers who may not see secrets see a mask, which
+// conditions and loops in the template get, too.
 func previewTemplate(c *call, view *state.View, _ scope) (any, error) {
 	c.endpoint.read = withBody(func(c *call, r state.Reader, at scope, doc spec.Preview) (any, error) {
 		if doc.Expand || doc.Document != nil {
@@ -25,7 +31,8 @@ func previewTemplate(c *call, view *state.View, _ scope) (any, error) {
 		if doc.Delimiter != nil {
 			o = freemarker.Options{Start: doc.Delimiter.Start, End: doc.Delimiter.End}
 		}
-		b, err := plan.Preview(c.req.Context(), r, at.org.ID, at.host.ID, doc.Application, doc.Context, doc.Template, o, c.sees(r, at), c.previewBoot(r, at))
+		b, err := plan.Preview(c.req.Context(), r, at.org.ID, at.host.ID, doc.Application, doc.Context,
+			doc.Template, o, c.sees(r, at), c.previewBoot(r, at))
 		c.showsSecret = !c.show(at.role).Obfuscate && at.role.May(auth.ReadSecret)
 		return raw(b), err
 	})
@@ -37,11 +44,14 @@ func previewTemplate(c *call, view *state.View, _ scope) (any, error) {
 // previewApplication returns an application as JSON, as a host would get it. Secrets are masks for everybody.
 func previewApplication(c *call, r state.Reader, at scope, doc spec.Preview) (any, error) {
 	if doc.Template != "" || doc.Context != "" || doc.Delimiter != nil || (doc.Application == "" && doc.Document == nil) {
-		return nil, model.Errorf(model.Invalid, "to expand an application, give application or document, and no template, context or delimiter")
+		return nil, model.Errorf(model.Invalid,
+			"to expand an application, give application or document, and no template, context or delimiter")
 	}
 	sees := c.sees(r, at)
-	if _, _, err := lookup.ContextByName(r, at.org.ID, at.host.ID, doc.Application); err != nil && !sees(lookup.OwnerOf(at.org), false) {
-		return nil, model.Errorf(model.Forbidden, "you may expand only the applications of this host: ask a member of the organization's group users")
+	if _, _, err := lookup.ContextByName(r, at.org.ID, at.host.ID, doc.Application); err != nil &&
+		!sees(lookup.OwnerOf(at.org), false) {
+		return nil, model.Errorf(model.Forbidden,
+			"you may expand only the applications of this host: ask a member of the organization's group users")
 	}
 	expanded, err := plan.PreviewApplication(r, at.host, doc.Application, doc.Document, sees)
 	return raw(model.ToJSON(expanded)), err

@@ -13,10 +13,15 @@ import (
 func TestPreview(t *testing.T) {
 	t.Parallel()
 	s := newSite(t).seed()
-	secret := map[string]any{"key": "password", "value": "hunter2", "schema": map[string]any{"type": "string", "secret": true}}
+	secret := map[string]any{
+		"key":    "password",
+		"value":  "hunter2",
+		"schema": map[string]any{"type": "string", "secret": true},
+	}
 	env := map[string]string{"org": "acme", "env": "Dev"}
 	s.call(s.admin, client.Op{Name: "settings.create", Level: "environment", Params: env, Body: secret}, nil)
-	s.call(s.admin, client.Op{Name: "host.applications.create", Params: host(), Body: map[string]any{"application": "web"}}, nil)
+	s.call(s.admin,
+		client.Op{Name: "host.applications.create", Params: host(), Body: map[string]any{"application": "web"}}, nil)
 	reader := s.user("in-readonly", "readonly", "acme")
 	outsider := s.user("outsider", "", "")
 	before := s.db.Local().Index()
@@ -28,18 +33,27 @@ func TestPreview(t *testing.T) {
 		code model.Code
 		says string
 	}{
-		"host":             {s.admin, spec.Preview{Template: "${_host.name} ${password}"}, "web1 hunter2", "", ""},
-		"application":      {s.admin, spec.Preview{Template: "listen ${port}", Application: "web"}, "listen 80", "", ""},
-		"marks":            {s.admin, spec.Preview{Template: "##_host.name## ${x}", Delimiter: hash}, "web1 ${x}", "", ""},
-		"empty":            {s.admin, spec.Preview{}, "", "", ""},
-		"masked":           {reader, spec.Preview{Template: "${password} ${tls_key} ${(password == 'hunter2')?c}", Application: "web"}, "******** ******** false", "", ""},
-		"error":            {s.admin, spec.Preview{Template: "a\n${password?number}"}, "", model.Invalid, "line 2"},
-		"loop":             {s.admin, spec.Preview{Template: "\n<#list 1..2000000000 as x></#list>"}, "", model.Invalid, "line"},
-		"recursion":        {s.admin, spec.Preview{Template: "<#macro m><@m/></#macro>\n<@m/>"}, "", model.Invalid, "line 1"},
-		"not there":        {s.admin, spec.Preview{Template: "x", Application: "db"}, "", model.NotFound, ""},
-		"of another":       {outsider, spec.Preview{Template: "x"}, "", model.NotFound, ""},
-		"does not parse":   {s.admin, spec.Preview{Template: "${"}, "", model.Invalid, "line 1"},
-		"one of the marks": {s.admin, spec.Preview{Template: "x", Delimiter: &model.Delimiter{Start: "##"}}, "", model.Invalid, "delimiters"},
+		"host":        {s.admin, spec.Preview{Template: "${_host.name} ${password}"}, "web1 hunter2", "", ""},
+		"application": {s.admin, spec.Preview{Template: "listen ${port}", Application: "web"}, "listen 80", "", ""},
+		"marks":       {s.admin, spec.Preview{Template: "##_host.name## ${x}", Delimiter: hash}, "web1 ${x}", "", ""},
+		"empty":       {s.admin, spec.Preview{}, "", "", ""},
+		"masked": {
+			reader, spec.Preview{
+				Template:    "${password} ${tls_key} ${(password == 'hunter2')?c}",
+				Application: "web",
+			}, "******** ******** false", "", "",
+		},
+		"error": {s.admin, spec.Preview{Template: "a\n${password?number}"}, "", model.Invalid, "line 2"},
+		"loop": {
+			s.admin, spec.Preview{Template: "\n<#list 1..2000000000 as x></#list>"}, "", model.Invalid, "line",
+		},
+		"recursion":      {s.admin, spec.Preview{Template: "<#macro m><@m/></#macro>\n<@m/>"}, "", model.Invalid, "line 1"},
+		"not there":      {s.admin, spec.Preview{Template: "x", Application: "db"}, "", model.NotFound, ""},
+		"of another":     {outsider, spec.Preview{Template: "x"}, "", model.NotFound, ""},
+		"does not parse": {s.admin, spec.Preview{Template: "${"}, "", model.Invalid, "line 1"},
+		"one of the marks": {
+			s.admin, spec.Preview{Template: "x", Delimiter: &model.Delimiter{Start: "##"}}, "", model.Invalid, "delimiters",
+		},
 	} {
 		var got []byte
 		err := c.as.Call(t.Context(), client.Op{Name: "host.preview", Params: host(), Body: c.doc}, &got)
@@ -65,8 +79,17 @@ func TestPreview(t *testing.T) {
 
 func TestExpansionIsMaskedAndStaysInItsOrganization(t *testing.T) {
 	s := newSite(t).seed()
-	secret := map[string]any{"key": "password", "value": "hunter2", "schema": map[string]any{"type": "string", "secret": true}}
-	s.call(s.admin, client.Op{Name: "settings.create", Level: "environment", Params: map[string]string{"org": "acme", "env": "Dev"}, Body: secret}, nil)
+	secret := map[string]any{
+		"key":    "password",
+		"value":  "hunter2",
+		"schema": map[string]any{"type": "string", "secret": true},
+	}
+	s.call(s.admin, client.Op{
+		Name:   "settings.create",
+		Level:  "environment",
+		Params: map[string]string{"org": "acme", "env": "Dev"},
+		Body:   secret,
+	}, nil)
 	doc, err := model.Decode[model.Application]([]byte(`{"format": 2, "name": "x", "parameters": [{"key": "password", "schema": {"secret": false}}],
 		"files": [{"name": "f", "path": "/f", "content": "${password} ${(password == 'hunter2')?c}"}]}`))
 	if err != nil {

@@ -62,7 +62,8 @@ func TestProblemDocuments(t *testing.T) {
 		a := s.raw(c.method, c.path, c.body, c.header...)
 		var p spec.Problem
 		err := json.Unmarshal([]byte(a.body), &p)
-		if err != nil || a.status != c.status || p.Status != c.status || a.header.Get("Content-Type") != spec.ContentTypeProblem || len(p.Error) == 0 ||
+		if err != nil || a.status != c.status || p.Status != c.status ||
+			a.header.Get("Content-Type") != spec.ContentTypeProblem || len(p.Error) == 0 ||
 			p.Title == "" || p.Type != "about:blank" || string(p.Code) != c.code {
 			t.Errorf("%s %s: %d %v %s: %v", c.method, c.path, a.status, a.header, a.body, err)
 		}

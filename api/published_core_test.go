@@ -16,7 +16,8 @@ func notRecorded() []string {
 
 // publishedCore returns at least one request for every CORE route of the contract, in an order that works.
 func publishedCore() []exchange {
-	return slices.Concat(coreOrganizationCases(), coreSettingCases(), coreTemplatedCases(), coreHostCases(), coreLiveCases(), coreMachineCases(), coreJobCases(), coreEndCases())
+	return slices.Concat(coreOrganizationCases(), coreSettingCases(), coreTemplatedCases(), coreHostCases(),
+		coreLiveCases(), coreMachineCases(), coreJobCases(), coreEndCases())
 }
 
 const clientFlags = "?secret_only=False&no_secret=False&obfuscate=False"
@@ -60,14 +61,24 @@ func coreOrganizationCases() []exchange {
 
 func coreSettingCases() []exchange {
 	var cases []exchange
-	for _, at := range []string{inAcme, inAcme + "/environments/Dev", web1, web1 + "/applications/web", web1 + "/platform", web1 + "/distribution",
-		inAcme + "/platforms/cloud", inAcme + "/distributions/os"} {
+	for _, at := range []string{
+		inAcme, inAcme + "/environments/Dev", web1, web1 + "/applications/web", web1 + "/platform", web1 + "/distribution",
+		inAcme + "/platforms/cloud", inAcme + "/distributions/os",
+	} {
 		cases = append(cases,
-			exchange{"POST", at + "/settings/?trigger_orchestration_handler=true&trigger_application_handler=true", `{"key": "a b", "value": [1, {"x": null}]}`, 201, `"value":[1,{"x":null}]`},
+			exchange{
+				"POST",
+				at + "/settings/?trigger_orchestration_handler=true&trigger_application_handler=true",
+				`{"key": "a b", "value": [1, {"x": null}]}`,
+				201,
+				`"value":[1,{"x":null}]`,
+			},
 			exchange{"GET", at + "/settings/" + clientFlags, "", 200, `"key":"a b"`},
 			exchange{"GET", at + "/settings/a%20b" + clientFlags, "", 200, `"version":1`},
 			exchange{"PUT", at + "/settings/a%20b?force=False", `{"key": "a b", "value": "2"}`, 200, `"version":2`},
-			exchange{"PUT", at + "/settings/?no_delete=true", `{"newOrUpdatedSettings": [{"key": "c", "value": 3}]}`, 200, `"key":"c"`},
+			exchange{
+				"PUT", at + "/settings/?no_delete=true", `{"newOrUpdatedSettings": [{"key": "c", "value": 3}]}`, 200, `"key":"c"`,
+			},
 			exchange{"DELETE", at + "/settings/a%20b?trigger_application_handler=false", "", 204, ""},
 			exchange{"GET", at + "/settings/a%20b" + clientFlags, "", 404, `{"error":["`},
 		)
@@ -136,7 +147,8 @@ func coreHostCases() []exchange {
 	hosts := inAcme + "/environments/Dev/hosts/"
 	h := hosts + "h%202"
 	return []exchange{
-		{"POST", hosts, `{"name": "h", "description": "", "platform": null, "settings": [{"key": "k", "value": 1}]}`, 201, `"state":"DEFINED"`},
+		{"POST", hosts, `{"name": "h", "description": "", "platform": null, "settings": [{"key": "k", "value": 1}]}`,
+			201, `"state":"DEFINED"`},
 		{"GET", hosts, "", 200, `"name":"h"`},
 		{"GET", hosts + "h" + clientFlags, "", 200, `"applications":[]`},
 		{"PUT", hosts + "h/", `{"name": "h 2"}`, 200, `"name":"h 2"`},
@@ -207,13 +219,16 @@ func coreEndCases() []exchange {
 		{"GET", inAcme + "/audit/", "", 200, `"message":"deleted environments/Copy","username":"admin","userFullName":""`},
 		{"GET", inAcme + "/environments/Dev/audit/", "", 200, `"message":"deleted environments/Dev/settings/a b"`},
 		{"GET", web1 + "/audit/", "", 200, `"message":"updated environments/Dev/hosts/web1/groups/users"`},
-		{"GET", inAcme + "/notification/", "", 200, `"message":"Dev/web1: applications/web/services/nginx has drifted: service nginx: `},
+		{"GET", inAcme + "/notification/", "", 200,
+			`"message":"Dev/web1: applications/web/services/nginx has drifted: service nginx: `},
 		{"GET", inAcme + "/agent/", "", 200, `{"count":0,"items":[]`},
 		{"GET", inAcme + "/other/", "", 200, `"message":"job clean up: DELETE_HOST`},
-		{"GET", inAcme + "/environments/Dev/notification/", "", 200, `"message":"Dev/web1: applications/web/services/nginx has drifted: service nginx: `},
+		{"GET", inAcme + "/environments/Dev/notification/", "", 200,
+			`"message":"Dev/web1: applications/web/services/nginx has drifted: service nginx: `},
 		{"GET", inAcme + "/environments/Dev/agent/", "", 200, `{"count":0,"items":[]`},
 		{"GET", inAcme + "/environments/Dev/other/", "", 200, `"message":"Dev/idle: machine: stop begins, asked by admin"`},
-		{"GET", web1 + "/notification/", "", 200, `"message":"Dev/web1: applications/web/services/nginx has drifted: service nginx: `},
+		{"GET", web1 + "/notification/", "", 200,
+			`"message":"Dev/web1: applications/web/services/nginx has drifted: service nginx: `},
 		{"GET", web1 + "/other/", "", 200, `{"count":0,"items":[]`},
 	}
 }
@@ -236,15 +251,20 @@ func rowOf(t *testing.T, m *spec.Matcher, e exchange) spec.Route {
 	return r
 }
 
-// TestPublishedCore sends the published client's requests for every CORE route (contract section 2.1), and checks that no route is missing.
+// TestPublishedCore sends the published client's requests for every CORE route (contract section 2.1), and checks that
+// no route is missing.
 func TestPublishedCore(t *testing.T) {
 	t.Parallel()
-	s := newSite(t, withMachines, withAgents(&fakeAgents{files: map[string]string{"/etc/motd": "hello"}})).seed().seedTypes().seedMachines()
+	s := newSite(t, withMachines,
+		withAgents(&fakeAgents{files: map[string]string{"/etc/motd": "hello"}})).seed().seedTypes().seedMachines()
 	s.seedRoutes("acme", "Dev", "web1", "web")
 	m := spec.NewMatcher(spec.Routes())
 	cases := publishedCore()
 	recorded := map[string]int{}
-	uploads := map[string][2]string{"files.content.set": {"/applications/web/files/site.conf/content", ""}, "thumb.set": {"/applications/web/thumb", ""}}
+	uploads := map[string][2]string{
+		"files.content.set": {"/applications/web/files/site.conf/content", ""},
+		"thumb.set":         {"/applications/web/thumb", ""},
+	}
 	for name, u := range uploads {
 		a := s.raw("POST", inAcme+u[0], anyUpload, "Content-Type", "multipart/form-data; boundary=B")
 		if a.status != http.StatusOK {

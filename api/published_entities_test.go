@@ -24,9 +24,11 @@ const (
 func (s *site) seedTypes() *site {
 	s.t.Helper()
 	s.play([]exchange{
-		{"POST", inAcme + "/platforms/?default=true&test=true", cloudPlatform, 201, `"className":"com.guardis.cortex.server.driver.LibvirtDriver"`},
+		{"POST", inAcme + "/platforms/?default=true&test=true", cloudPlatform, 201,
+			`"className":"com.guardis.cortex.server.driver.LibvirtDriver"`},
 		{"POST", inAcme + "/distributions/", osDistribution, 201, `"locked":false`},
-		{"POST", web1 + "/platform/", `{"platform": "cloud", "settings": [{"key": "size", "value": "big"}]}`, 201, `"platform":"cloud"`},
+		{"POST", web1 + "/platform/", `{"platform": "cloud", "settings": [{"key": "size", "value": "big"}]}`,
+			201, `"platform":"cloud"`},
 		{"POST", web1 + "/distribution/", `{"distribution": "os"}`, 201, `"distribution":"os"`},
 		{"POST", inAcme + "/hostgroups/", `{"name": "all", "description": "", "hosts": [{"position": 0, "environment": "Dev", "host": "web1"}],
 			"settings": [{"key": "ring", "value": 1}]}`, 201, `"canonicalName":"Dev/web1"`},
@@ -38,18 +40,30 @@ func (s *site) seedTypes() *site {
 		{"POST", inAcme + "/webhooks/", `{"name": "hook", "method": "PUT", "protocol": "HTTPS", "serverName": "example.org", "port": null, "path": "/x",
 			"authenticationMethod": "BASIC_AUTH", "username": "u", "token": "s3cret-of-hook", "body": "{}", "headers": [{"name": "X-A", "value": "s3cret-header", "secret": true}],
 			"parameters": [], "properties": [{"name": "n", "jsonPath": "$.name"}]}`, 201, `"serverName":"example.org"`},
-		{"POST", inAcme + "/pipelines/", `{"name": "release", "stages": [{"name": "first", "steps": [{"name": "tell", "webhook": "hook"}]}]}`, 201, `"webhook":"hook"`},
+		{"POST", inAcme + "/pipelines/",
+			`{"name": "release", "stages": [{"name": "first", "steps": [{"name": "tell", "webhook": "hook"}]}]}`,
+			201, `"webhook":"hook"`},
 		{"POST", inAcme + "/notifications/", `{"channel": "chat", "value": "{\"webHookUrl\":\"s3cret-of-chat\"}", "notifiableViews": [
 			{"actionType": "compOk", "active": true, "description": "Host is compliant"}]}`, 201, `"name":"chat"`},
-		{"POST", inAcme + "/applications/web/rpmmodules/", `{"name": "nodejs", "stream": "20", "profile": "common", "enabled": true}`, 201, `"stream":"20"`},
+		{"POST", inAcme + "/applications/web/rpmmodules/",
+			`{"name": "nodejs", "stream": "20", "profile": "common", "enabled": true}`, 201, `"stream":"20"`},
 		{"POST", inAcme + "/applications/web/gits/", `{"name": "site", "endpoint": "https://example.org/site.git", "branch": "main", "username": "u",
 			"token": "s3cret-of-git", "authenticationMethod": "HTTPS"}`, 201, `"branch":"main"`},
 	})
-	upload := client.Op{Name: "files.content.set", Level: "platform", Params: map[string]string{"org": "acme", "plat": "cloud", "file": "boot [1].ipxe"}}
-	if err := s.admin.Upload(s.t.Context(), upload, "boot", []byte("##size## ##zone## ##_host.name## ${x}\n")); err != nil {
+	upload := client.Op{
+		Name:   "files.content.set",
+		Level:  "platform",
+		Params: map[string]string{"org": "acme", "plat": "cloud", "file": "boot [1].ipxe"},
+	}
+	if err := s.admin.Upload(s.t.Context(), upload, "boot",
+		[]byte("##size## ##zone## ##_host.name## ${x}\n")); err != nil {
 		s.t.Fatalf("upload: %v", err)
 	}
-	upload = client.Op{Name: "files.content.set", Level: "distribution", Params: map[string]string{"org": "acme", "dist": "os", "file": "ks"}}
+	upload = client.Op{
+		Name:   "files.content.set",
+		Level:  "distribution",
+		Params: map[string]string{"org": "acme", "dist": "os", "file": "ks"},
+	}
 	if err := s.admin.Upload(s.t.Context(), upload, "ks", []byte("lang ${lang} ${kickstartName}\n")); err != nil {
 		s.t.Fatalf("upload: %v", err)
 	}
@@ -70,7 +84,8 @@ func TestPublishedPlatformsAndDistributions(t *testing.T) {
 		{"GET", p + "/images", "", 200, `"items":[]`},
 		{"GET", p + "/driver/image_parameters", "", 200, `"items":[]`},
 		{"PUT", p + "/_clone?name=copy%20%281%29", "", 200, `"name":"copy (1)"`},
-		{"GET", inAcme + "/platforms/copy%20%281%29/files/boot%20%5B1%5D.ipxe/content", "", 200, "##size## ##zone## ##_host.name## ${x}\n"},
+		{"GET", inAcme + "/platforms/copy%20%281%29/files/boot%20%5B1%5D.ipxe/content", "", 200,
+			"##size## ##zone## ##_host.name## ${x}\n"},
 		{"GET", inAcme + "/platforms/copy%20%281%29/settings/zone", "", 200, `"value":"a"`},
 		{"DELETE", inAcme + "/platforms/copy%20%281%29", "", 204, ""},
 		{"GET", inAcme + "/platforms/copy%20%281%29", "", 404, ""},
@@ -89,9 +104,11 @@ func TestPublishedPlatformsAndDistributions(t *testing.T) {
 		{"PUT", d + "/_clone?name=os2", "", 200, `"name":"os2"`},
 		{"GET", inAcme + "/distributions/os2/files/ks/content", "", 200, "lang ${lang}"},
 		{"GET", d + "/thumb", "", 404, ""},
-		{"POST", inAcme + "/distributions/?flavor=fedora", `{"name": "f", "settings": [{"key": "mirror", "value": "mine"}]}`, 201, `"key":"vmlinuzPath","value":"/images/pxeboot/vmlinuz"`},
+		{"POST", inAcme + "/distributions/?flavor=fedora", `{"name": "f", "settings": [{"key": "mirror", "value": "mine"}]}`,
+			201, `"key":"vmlinuzPath","value":"/images/pxeboot/vmlinuz"`},
 		{"GET", inAcme + "/distributions/f/settings/mirror", "", 200, `"value":"mine"`},
-		{"POST", inAcme + "/distributions/?flavor=beos", `{"name": "g"}`, 400, `centos, cloud-init, debian, fedora, opensuse, ubuntu, windows`},
+		{"POST", inAcme + "/distributions/?flavor=beos", `{"name": "g"}`, 400,
+			`centos, cloud-init, debian, fedora, opensuse, ubuntu, windows`},
 		{"GET", "/flavors/", "", 200, `{"count":7,"items":[{`},
 		{"GET", "/flavors/ubuntu" + flags, "", 200, `"name":"ubuntu"`},
 		{"GET", "/flavors/beos", "", 404, ""},
@@ -108,7 +125,8 @@ func TestPublishedPlatformsAndDistributions(t *testing.T) {
 			{"GET", base + "/parameters/", "", 200, `"count":`},
 			{"POST", base + "/parameters/", `{"name": "My param", "key": "my.param", "value": [1]}`, 201, `"version":1`},
 			{"GET", base + "/parameters/My%20param" + flags, "", 200, `"key":"my.param"`},
-			{"PUT", base + "/parameters/My%20param?force=False", `{"name": "My param", "key": "my.param", "value": 2}`, 200, `"value":2`},
+			{"PUT", base + "/parameters/My%20param?force=False",
+				`{"name": "My param", "key": "my.param", "value": 2}`, 200, `"value":2`},
 			{"DELETE", base + "/parameters/My%20param", "", 204, ""},
 			{"DELETE", base + "/parameters/" + last, "", 204, ""},
 		})
@@ -128,17 +146,23 @@ func TestPublishedPlatformsAndDistributions(t *testing.T) {
 func TestPublishedSettingsOfContexts(t *testing.T) {
 	t.Parallel()
 	s := newSite(t).seed().seedTypes()
-	for _, base := range []string{inAcme + "/platforms/cloud", inAcme + "/distributions/os", web1 + "/platform", web1 + "/distribution", inAcme + "/hostgroups/all"} {
+	for _, base := range []string{
+		inAcme + "/platforms/cloud", inAcme + "/distributions/os", web1 + "/platform",
+		web1 + "/distribution", inAcme + "/hostgroups/all",
+	} {
 		s.play([]exchange{
-			{"POST", base + "/settings/?trigger_orchestration_handler=true&trigger_application_handler=true", `{"key": "a b", "value": {"x": [1]}}`, 201, `"value":{"x":[1]}`},
+			{"POST", base + "/settings/?trigger_orchestration_handler=true&trigger_application_handler=true",
+				`{"key": "a b", "value": {"x": [1]}}`, 201, `"value":{"x":[1]}`},
 			{"POST", base + "/settings/", `{"key": "a b", "value": 1}`, 409, "update it instead"},
 			{"GET", base + "/settings/a%20b", "", 200, `"version":1`},
 			{"PUT", base + "/settings/a%20b?force=False", `{"key": "a b", "value": 2}`, 200, `"version":2`},
 			{"GET", base + "/settings/?key=a%20b", "", 200, `{"count":1,`},
-			{"PUT", base + "/settings/?no_delete=true", `{"newOrUpdatedSettings": [{"key": "c", "value": 3}]}`, 200, `"key":"c"`},
+			{"PUT", base + "/settings/?no_delete=true",
+				`{"newOrUpdatedSettings": [{"key": "c", "value": 3}]}`, 200, `"key":"c"`},
 			{"DELETE", base + "/settings/a%20b?trigger_application_handler=false", "", 204, ""},
 			{"GET", base + "/settings/a%20b", "", 404, ""},
-			{"PUT", base + "/settings/?no_delete=false", `{"newOrUpdatedSettings": [{"key": "only", "value": 3}]}`, 200, `{"count":1,`},
+			{"PUT", base + "/settings/?no_delete=false",
+				`{"newOrUpdatedSettings": [{"key": "only", "value": 3}]}`, 200, `{"count":1,`},
 		})
 	}
 	s.play([]exchange{
@@ -148,11 +172,20 @@ func TestPublishedSettingsOfContexts(t *testing.T) {
 		{"GET", inAcme + "/hostgroups/all/application_properties/", "", 200, `{"count":0,"items":[]}`},
 		{"GET", inAcme + "/hostgroups/none/application_properties/", "", 404, ""},
 	})
-	s.play([]exchange{{"PUT", inAcme + "/platforms/cloud/settings/", `{"newOrUpdatedSettings": [{"key": "k", "value": "s3cret-of-cloud", "schema": {"secret": true}}]}`, 200, ""}})
+	s.play([]exchange{{
+		"PUT",
+		inAcme + "/platforms/cloud/settings/",
+		`{"newOrUpdatedSettings": [{"key": "k", "value": "s3cret-of-cloud", "schema": {"secret": true}}]}`,
+		200,
+		"",
+	}})
 	s.user("rita", "readonly", "acme")
 	s.user("arch", "architects", "acme")
-	for _, path := range []string{"/platforms/", "/platforms/cloud", "/platforms/cloud/settings/", "/webhooks/", "/webhooks/hook", "/notifications/chat",
-		"/applications/web/gits/site", "/applications/web/gits/", "/tree/settings/"} {
+	for _, path := range []string{
+		"/platforms/", "/platforms/cloud", "/platforms/cloud/settings/",
+		"/webhooks/", "/webhooks/hook", "/notifications/chat",
+		"/applications/web/gits/site", "/applications/web/gits/", "/tree/settings/",
+	} {
 		for who, sees := range map[string]bool{"admin": true, "rita": false, "arch": false} {
 			password := who + "-password"
 			if who == "admin" {
@@ -176,7 +209,8 @@ func TestPublishedSettingsOfContexts(t *testing.T) {
 		{"rita", "GET", "/environments/Dev/hosts/web1/platform/files/boot%20%5B1%5D.ipxe", ``, 403},
 		{"rita", "GET", "/environments/Dev/hosts/web1/platform/files/boot%20%5B1%5D.ipxe/link", ``, 403},
 	} {
-		if a := s.raw(c.method, inAcme+c.path, c.body, "Authorization", basicAuth(c.who, c.who+"-password")); a.status != c.status {
+		if a := s.raw(c.method, inAcme+c.path, c.body, "Authorization",
+			basicAuth(c.who, c.who+"-password")); a.status != c.status {
 			t.Errorf("%s %s as %s: %d %s, want %d", c.method, c.path, c.who, a.status, a.body, c.status)
 		}
 	}
@@ -200,9 +234,11 @@ func TestPublishedContexts(t *testing.T) {
 		{"GET", web1 + "/platform/", "", 404, ""},
 		{"DELETE", web1 + "/distribution/", "", 204, ""},
 		{"GET", web1, "", 200, `"platform":null,"distribution":null`},
-		{"POST", inAcme + "/environments/Dev/hosts/", `{"name": "h 2", "platform": "cloud", "distribution": "os", "applications": ["web"]}`, 201, `"platform":"cloud"`},
+		{"POST", inAcme + "/environments/Dev/hosts/",
+			`{"name": "h 2", "platform": "cloud", "distribution": "os", "applications": ["web"]}`, 201, `"platform":"cloud"`},
 		{"PUT", inAcme + "/environments/Dev/_clone?name=Copy", "", 200, `"hosts":["h 2","web1","web1-clone"]`},
-		{"GET", inAcme + "/environments/Copy/hosts/h%202", "", 200, `"platform":"cloud","distribution":"os","applications":["web"]`},
+		{"GET", inAcme + "/environments/Copy/hosts/h%202", "", 200,
+			`"platform":"cloud","distribution":"os","applications":["web"]`},
 		{"DELETE", inAcme + "/applications/web", "", 409, `"Copy/h 2","Dev/h 2"`},
 		{"DELETE", inAcme + "/environments/Copy", "", 204, ""},
 		{"GET", inAcme + "/environments/Copy", "", 404, ""},
@@ -214,7 +250,8 @@ func TestPublishedDeletions(t *testing.T) {
 	t.Parallel()
 	s := newSite(t).seed().seedTypes()
 	s.play([]exchange{
-		{"DELETE", inAcme + "/environments/Dev", "", 409, `1 host(s) with a machine: destroy or forget the machines first","Dev/web1"]`},
+		{"DELETE", inAcme + "/environments/Dev", "", 409,
+			`1 host(s) with a machine: destroy or forget the machines first","Dev/web1"]`},
 		{"DELETE", inAcme, "", 409, `"Dev/web1"]`},
 		{"DELETE", inAcme + "/hostgroups/all", "", 409, `is named by 1 orchestration(s): change them first","roll"]`},
 		{"DELETE", inAcme + "/applications/web", "", 409, `is named by 1 orchestration(s)`},
@@ -245,11 +282,16 @@ func TestPublishedPopulate(t *testing.T) {
 	s.play([]exchange{
 		{"POST", "/organizations/?populate=true", `{"name": "new"}`, 201, `"environments":["Default"]`},
 		{"GET", "/organizations/new/platforms/", "", 200, `"name":"Demo Platform"`},
-		{"GET", "/organizations/new/platforms/Demo%20Platform", "", 200, `"className":"com.guardis.cortex.server.driver.FreeDriver"`},
-		{"GET", "/organizations/new/distributions/Demo%20Distribution", "", 200, `"key":"kickstartName","value":"preseed.cfg"`},
+		{"GET", "/organizations/new/platforms/Demo%20Platform", "", 200,
+			`"className":"com.guardis.cortex.server.driver.FreeDriver"`},
+		{"GET", "/organizations/new/distributions/Demo%20Distribution", "", 200,
+			`"key":"kickstartName","value":"preseed.cfg"`},
 		{"GET", "/organizations/new/applications/", "", 200, `"name":"Wordpress"`},
-		{"POST", "/organizations/new/environments/Default/hosts/", `{"name": "h", "platform": "Demo Platform", "distribution": "Demo Distribution", "applications": ["Wordpress"]}`, 201, `"state":"DEFINED"`},
-		{"GET", "/organizations/new/environments/Default/hosts/h/applications/Wordpress/files/wordpress.conf", "", 200, "<VirtualHost *:80>\n    ServerName blog.example.org\n"},
+		{"POST", "/organizations/new/environments/Default/hosts/",
+			`{"name": "h", "platform": "Demo Platform", "distribution": "Demo Distribution", "applications": ["Wordpress"]}`,
+			201, `"state":"DEFINED"`},
+		{"GET", "/organizations/new/environments/Default/hosts/h/applications/Wordpress/files/wordpress.conf",
+			"", 200, "<VirtualHost *:80>\n    ServerName blog.example.org\n"},
 		{"POST", "/organizations/?populate=false", `{"name": "bare"}`, 201, `"environments":[]`},
 	})
 }
@@ -261,18 +303,24 @@ func TestPublishedDefinitions(t *testing.T) {
 	h := inAcme + "/orchestrations/roll/handlers/"
 	s.play([]exchange{
 		{"GET", inAcme + "/hostgroups/", "", 200, `"position":0,"organization":"acme","environment":"Dev","host":"web1"`},
-		{"PUT", inAcme + "/hostgroups/all?force=False", `{"name": "every", "description": "d", "hosts": []}`, 200, `"hosts":[]`},
-		{"PUT", inAcme + "/hostgroups/every", `{"hosts": [{"position": 3, "environment": "Dev", "host": "web1"}]}`, 200, `"canonicalName":"Dev/web1"`},
-		{"PUT", inAcme + "/hostgroups/every", `{"hosts": [{"environment": "Dev", "host": "none"}]}`, 400, `hosts names \"none\"`},
+		{"PUT", inAcme + "/hostgroups/all?force=False",
+			`{"name": "every", "description": "d", "hosts": []}`, 200, `"hosts":[]`},
+		{"PUT", inAcme + "/hostgroups/every", `{"hosts": [{"position": 3, "environment": "Dev", "host": "web1"}]}`,
+			200, `"canonicalName":"Dev/web1"`},
+		{"PUT", inAcme + "/hostgroups/every", `{"hosts": [{"environment": "Dev", "host": "none"}]}`,
+			400, `hosts names \"none\"`},
 		{"GET", inAcme + "/hostgroups/every", "", 200, `"description":"d"`},
 		{"GET", inAcme + "/orchestrations/", "", 200, `"count":1`},
 		{"GET", inAcme + "/orchestrations/roll", "", 200, `"orderedHostGroup":[{"position":0,"hostGroup":{"uuid":"`},
 		{"GET", web1 + "/orchestrations", "", 200, `"name":"roll"`},
 		{"PUT", inAcme + "/applications/web/", `{"name": "site"}`, 200, ""},
-		{"GET", inAcme + "/orchestrations/roll", "", 200, `{"position":0,"application":"site","handler":null,"serviceAction":{"name":"nginx","action":"STOP"}}`},
+		{"GET", inAcme + "/orchestrations/roll", "", 200,
+			`{"position":0,"application":"site","handler":null,"serviceAction":{"name":"nginx","action":"STOP"}}`},
 		{"PUT", inAcme + "/orchestrations/roll", `{"description": "x"}`, 200, `"description":"x"`},
-		{"PUT", inAcme + "/orchestrations/roll", `{"applicationsOperations": [{"application": "none", "handler": "h"}]}`, 400, `names the application \"none\"`},
-		{"PUT", inAcme + "/orchestrations/roll", `{"applicationsOperations": [{"application": "site"}]}`, 400, `either handler or serviceAction`},
+		{"PUT", inAcme + "/orchestrations/roll", `{"applicationsOperations": [{"application": "none", "handler": "h"}]}`,
+			400, `names the application \"none\"`},
+		{"PUT", inAcme + "/orchestrations/roll", `{"applicationsOperations": [{"application": "site"}]}`,
+			400, `either handler or serviceAction`},
 		{"PUT", inAcme + "/orchestrations/roll/_clone?name=roll%202", "", 200, `"name":"roll 2"`},
 		{"POST", h, `{"name": "on port", "triggers": ["port"]}`, 201, `"triggers":["port"]`},
 		{"POST", h, `{"name": "on port"}`, 409, ""},
@@ -288,9 +336,13 @@ func TestPublishedDefinitions(t *testing.T) {
 
 		{"GET", inAcme + "/webhooks/", "", 200, `"count":1`},
 		{"GET", inAcme + "/webhooks/hook?obfuscate=True", "", 200, `"token":"********"`},
-		{"PUT", inAcme + "/webhooks/hook", `{"token": "********", "headers": [{"name": "X-A", "value": "********", "secret": true}], "method": "GET"}`, 200, `"method":"GET"`},
-		{"GET", inAcme + "/webhooks/hook", "", 200, `"token":"s3cret-of-hook","body":"{}","headers":[{"name":"X-A","value":"s3cret-header","secret":true}]`},
-		{"PUT", inAcme + "/webhooks/hook", `{"port": 70000, "protocol": "FTP"}`, 400, `protocol is \"FTP\": use HTTP or HTTPS","port is 70000`},
+		{"PUT", inAcme + "/webhooks/hook",
+			`{"token": "********", "headers": [{"name": "X-A", "value": "********", "secret": true}], "method": "GET"}`,
+			200, `"method":"GET"`},
+		{"GET", inAcme + "/webhooks/hook", "", 200,
+			`"token":"s3cret-of-hook","body":"{}","headers":[{"name":"X-A","value":"s3cret-header","secret":true}]`},
+		{"PUT", inAcme + "/webhooks/hook", `{"port": 70000, "protocol": "FTP"}`, 400,
+			`protocol is \"FTP\": use HTTP or HTTPS","port is 70000`},
 		{"PUT", inAcme + "/webhooks/hook/_run", "", 503, "calls no webhooks"},
 		{"DELETE", inAcme + "/webhooks/hook", "", 409, "named by 1 pipeline"},
 		{"DELETE", inAcme + "/pipelines/release", "", 204, ""},

@@ -42,7 +42,8 @@ func TestPublishedCompliance(t *testing.T) {
 	t.Parallel()
 	s := newSite(t).seed()
 	s.play([]exchange{
-		{"PUT", "/organizations/acme/applications/web", `{"directories": [{"name": "site dir", "path": "/srv/site", "mode": "755"}]}`, 200, "site dir"},
+		{"PUT", "/organizations/acme/applications/web",
+			`{"directories": [{"name": "site dir", "path": "/srv/site", "mode": "755"}]}`, 200, "site dir"},
 		{"POST", web1 + "/applications/", `{"application": "web"}`, 201, ""},
 	})
 	s.update(func(tx *state.Tx) error {
@@ -58,7 +59,12 @@ func TestPublishedCompliance(t *testing.T) {
 		if err != nil {
 			return err
 		}
-		for typ, name := range map[string]string{"files": "site.conf", "directories": "site dir", "services": "nginx", "packages": "nginx"} {
+		for typ, name := range map[string]string{
+			"files":       "site.conf",
+			"directories": "site dir",
+			"services":    "nginx",
+			"packages":    "nginx",
+		} {
 			diff := map[string]string{"services": `{"running":%}`, "packages": `{"installed":%}`}[typ]
 			if diff == "" {
 				diff = `{"present":%}`
@@ -66,7 +72,8 @@ func TestPublishedCompliance(t *testing.T) {
 			expected := strings.Replace(diff, "%", "true", 1)
 			observed := strings.Replace(diff, "%", "false", 1)
 			origin := model.Origin{Application: "web", Type: typ, Name: name}
-			if err := agents.PutCompliance(tx, host.ID, origin, json.RawMessage(expected), json.RawMessage(observed)); err != nil {
+			if err := agents.PutCompliance(tx, host.ID, origin, json.RawMessage(expected),
+				json.RawMessage(observed)); err != nil {
 				return err
 			}
 		}
@@ -108,23 +115,30 @@ func TestPublishedImport(t *testing.T) {
 	s.play([]exchange{
 		{"GET", "/organizations/new", "", 404, `{"error":["`},
 		{"POST", "/organizations/?populate=false", `{"name": "new", ` + theirs + `, "access": {"accessKey": "A", "secretKey": "S"}, "environments": ["Prod"],
-			"groups": ["admin"], "settings": [{` + theirs + `, "key": "k", "value": null, "schema": {"secret": true}}]}`, 201, `"environments":[]`},
-		{"GET", "/organizations/new/settings/k?secret_only=False&no_secret=False&obfuscate=False", "", 200, `"version":1,"key":"k","value":null`},
+			"groups": ["admin"], "settings": [{` + theirs + `, "key": "k", "value": null, "schema": {"secret": true}}]}`,
+			201, `"environments":[]`},
+		{"GET", "/organizations/new/settings/k?secret_only=False&no_secret=False&obfuscate=False", "",
+			200, `"version":1,"key":"k","value":null`},
 		{"GET", "/organizations/new/applications/web", "", 404, ""},
-		{"POST", "/organizations/new/applications/", `{` + theirs + `, "locked": true, "canPull": true, ` + webApplication[1:], 201, `"locked":false`},
+		{"POST", "/organizations/new/applications/",
+			`{` + theirs + `, "locked": true, "canPull": true, ` + webApplication[1:], 201, `"locked":false`},
 		{"GET", "/organizations/new/applications/web/files/site.conf", "", 200, `"name":"site.conf"`},
 		{"GET", "/organizations/new/applications/web/files/site.conf/content", "", 200, ""},
 		{"GET", "/organizations/new/applications/web/parameters/Listen%20port", "", 200, `"key":"port"`},
-		{"POST", "/organizations/new/environments/", `{"name": "Prod", ` + theirs + `, "hosts": ["h 1"], "settings": [{"key": "port", "value": 81}]}`, 201, `"hosts":[]`},
-		{"POST", "/organizations/new/environments/Prod/hosts/", `{"name": "h 1", ` + theirs + `, "environment": "Else", "state": "READY", "settings": [{"key": "c", "value": [1]}]}`,
+		{"POST", "/organizations/new/environments/",
+			`{"name": "Prod", ` + theirs + `, "hosts": ["h 1"], "settings": [{"key": "port", "value": 81}]}`, 201, `"hosts":[]`},
+		{"POST", "/organizations/new/environments/Prod/hosts/",
+			`{"name": "h 1", ` + theirs + `, "environment": "Else", "state": "READY", "settings": [{"key": "c", "value": [1]}]}`,
 			201, `"environment":"Prod"`},
 		{"GET", "/organizations/new/environments/Prod/hosts/h%201", "", 200, `"state":"DEFINED"`},
-		{"POST", "/organizations/new/environments/Prod/hosts/h%201/applications/", `{"application": "web", ` + theirs + `, "environment": "Else", "host": "x",
+		{"POST", "/organizations/new/environments/Prod/hosts/h%201/applications/",
+			`{"application": "web", ` + theirs + `, "environment": "Else", "host": "x",
 			"enabled": "true", "services": [{"name": "nginx", "enabled": false}], "settings": [{"key": "port", "value": "82"}]}`, 201, `"host":"h 1"`},
 		{"GET", "/organizations/new/environments/Prod/hosts/h%201/applications/web/settings/port", "", 200, `"value":"82"`},
 		{"GET", "/organizations/new/environments/Prod/hosts/", "", 200, `"applications":["web"]`},
 	})
-	if a := s.raw("GET", "/organizations/new", ""); strings.Contains(a.body, "0123456789ABCDEF") || strings.Contains(a.body, `"accessKey":"A"`) {
+	if a := s.raw("GET", "/organizations/new", ""); strings.Contains(a.body, "0123456789ABCDEF") ||
+		strings.Contains(a.body, `"accessKey":"A"`) {
 		t.Errorf("the new organization has what belongs to the other: %s", a.body)
 	}
 }
@@ -141,13 +155,15 @@ func TestPublishedRename(t *testing.T) {
 		{"PUT", app + "Web%20%282%29?force=False", `{"name": "Web (2)", "description": "new"}`, 200, `"description":"new"`},
 		{"GET", app + "web", "", 404, ""},
 		{"GET", app + "Web%20%282%29/files/site.conf/content", "", 200, "listen ${port};\n"},
-		{"PUT", app + "Web%20%282%29/files/site.conf/", `{"name": "[site].conf", "path": "/etc/nginx/site.conf"}`, 200, "[site].conf"},
+		{"PUT", app + "Web%20%282%29/files/site.conf/",
+			`{"name": "[site].conf", "path": "/etc/nginx/site.conf"}`, 200, "[site].conf"},
 		{"GET", app + "Web%20%282%29", "", 200, `"resource":"file://[site].conf"`},
 		{"GET", web1, "", 200, `"applications":["Web (2)"]`},
 		{"PUT", web1 + "/", `{"name": "web.2"}`, 200, `"name":"web.2"`},
 		{"PUT", "/organizations/acme/environments/Dev/", `{"name": "Dev 2"}`, 200, `"hosts":["web.2"]`},
 		{"PUT", "/organizations/acme/", `{"name": "acme 2"}`, 200, `"environments":["Dev 2"]`},
-		{"GET", "/organizations/acme%202/environments/Dev%202/hosts/web.2/applications/Web%20%282%29/files/%5Bsite%5D.conf", "", 200, "listen 81;\n"},
+		{"GET", "/organizations/acme%202/environments/Dev%202/hosts/web.2/applications/Web%20%282%29/files/%5Bsite%5D.conf",
+			"", 200, "listen 81;\n"},
 		{"GET", "/organizations/acme%202/environments/Dev%202/hosts/web.2/instance/", "", 200, `"host":"web.2"`},
 		{"GET", "/organizations/acme", "", 404, ""},
 	})
@@ -167,7 +183,8 @@ func TestPublishedLargeUpload(t *testing.T) {
 		t.Fatal(err)
 	}
 	head := "POST /api/organizations/acme/applications/web/files/site.conf/content HTTP/1.1\r\nHost: " + address +
-		"\r\nAuthorization: Basic " + base64.StdEncoding.EncodeToString([]byte("admin:"+adminPassword)) + "\r\nAccept: */*\r\nContent-Length: 20000000\r\n" +
+		"\r\nAuthorization: Basic " + base64.StdEncoding.EncodeToString([]byte("admin:"+adminPassword)) +
+		"\r\nAccept: */*\r\nContent-Length: 20000000\r\n" +
 		"Content-Type: multipart/form-data; boundary=B\r\nExpect: 100-continue\r\n\r\n"
 	if _, err := conn.Write([]byte(head)); err != nil {
 		t.Fatal(err)
@@ -178,8 +195,11 @@ func TestPublishedLargeUpload(t *testing.T) {
 	}
 	defer resp.Body.Close() //nolint:errcheck // read only
 	b, err := io.ReadAll(resp.Body)
-	if err != nil || resp.StatusCode != http.StatusRequestEntityTooLarge || !strings.Contains(string(b), `larger than 8388608 bytes: it has 20000000`) {
+	if err != nil || resp.StatusCode != http.StatusRequestEntityTooLarge ||
+		!strings.Contains(string(b), `larger than 8388608 bytes: it has 20000000`) {
 		t.Errorf("%d %s %v", resp.StatusCode, b, err)
 	}
-	s.play([]exchange{{"GET", "/organizations/acme/applications/web/files/site.conf/content", "", 200, "listen ${port};\n"}})
+	s.play([]exchange{{
+		"GET", "/organizations/acme/applications/web/files/site.conf/content", "", 200, "listen ${port};\n",
+	}})
 }

@@ -22,37 +22,54 @@ func quotaEndpoints() map[string]endpoint {
 			return quotaSeenAt(r, at), nil
 		}),
 		"metrics.show": reading(auth.SeeName, noSecrets, organizationMetrics),
-		"quotas.list": {site: true, secrets: noSecrets, read: func(_ *call, r state.Reader, _ scope) (any, error) {
-			docs := []model.QuotaUse{}
-			for _, o := range lookup.Organizations(r) {
-				docs = append(docs, orchestrate.DescribeQuota(r, o))
-			}
-			return list(docs), nil
-		}},
-		"quotas.show": {site: true, secrets: noSecrets, read: func(c *call, r state.Reader, _ scope) (any, error) {
-			o, err := lookup.OrganizationByName(r, c.params["name"])
-			if err != nil {
+		"quotas.list": {
+			site:    true,
+			secrets: noSecrets,
+			read: func(_ *call, r state.Reader, _ scope) (any, error) {
+				docs := []model.QuotaUse{}
+				for _, o := range lookup.Organizations(r) {
+					docs = append(docs, orchestrate.DescribeQuota(r, o))
+				}
+				return list(docs), nil
+			},
+		},
+		"quotas.show": {
+			site:    true,
+			secrets: noSecrets,
+			read: func(c *call, r state.Reader, _ scope) (any, error) {
+				o, err := lookup.OrganizationByName(r, c.params["name"])
+				if err != nil {
+					return nil, err
+				}
+				return orchestrate.DescribeQuota(r, o), nil
+			},
+		},
+		"quotas.update": {
+			site:    true,
+			body:    objectBody,
+			secrets: noSecrets,
+			write: func(c *call, tx *state.Tx, _ scope) (any, error) {
+				o, err := lookup.OrganizationByName(tx, c.params["name"])
+				if err == nil {
+					err = orchestrate.SetQuota(tx, o.ID, c.body)
+				}
+				if err != nil {
+					return nil, err
+				}
+				return orchestrate.DescribeQuota(tx, o), nil
+			},
+		},
+		"quotas.delete": {
+			site:    true,
+			secrets: noSecrets,
+			write: func(c *call, tx *state.Tx, _ scope) (any, error) {
+				o, err := lookup.OrganizationByName(tx, c.params["name"])
+				if err == nil {
+					orchestrate.ResetQuota(tx, o.ID)
+				}
 				return nil, err
-			}
-			return orchestrate.DescribeQuota(r, o), nil
-		}},
-		"quotas.update": {site: true, body: objectBody, secrets: noSecrets, write: func(c *call, tx *state.Tx, _ scope) (any, error) {
-			o, err := lookup.OrganizationByName(tx, c.params["name"])
-			if err == nil {
-				err = orchestrate.SetQuota(tx, o.ID, c.body)
-			}
-			if err != nil {
-				return nil, err
-			}
-			return orchestrate.DescribeQuota(tx, o), nil
-		}},
-		"quotas.delete": {site: true, secrets: noSecrets, write: func(c *call, tx *state.Tx, _ scope) (any, error) {
-			o, err := lookup.OrganizationByName(tx, c.params["name"])
-			if err == nil {
-				orchestrate.ResetQuota(tx, o.ID)
-			}
-			return nil, err
-		}},
+			},
+		},
 	}
 }
 
@@ -73,7 +90,9 @@ func (c *call) charge(r state.Reader, orgID string) error {
 	q := orchestrate.QuotaOf(r, orgID)
 	name, limit, wait := c.srv.rates.take(orgID, q, c.began)
 	if wait > 0 {
-		e := model.Errorf(model.Unavailable, "the organization's quota for %s is %d, and is used up for now: try again after the time in Retry-After", name, limit)
+		e := model.Errorf(model.Unavailable,
+			"the organization's quota for %s is %d, and is used up for now: try again after the time in Retry-After",
+			name, limit)
 		e.RetryAfter = wait
 		return limitReached(name, e)
 	}
@@ -88,8 +107,8 @@ func (c *call) chargeBytes(n int) {
 	}
 }
 
-// rates limits the requests and bytes of organizations at this node: each has a token bucket with the quota of a second. It is safe for
-// concurrent use.
+// rates limits the requests and bytes of organizations at this node: each has a token bucket with the quota of a
+// second. It is safe for concurrent use.
 type rates struct {
 	mu sync.Mutex
 	of *simplelru.LRU[string, *bucket]

@@ -50,7 +50,8 @@ func TestObjectQuotas(t *testing.T) {
 	})
 	s.quota(`{"changesInFlight": 0}`)
 	s.play([]exchange{
-		{"POST", web1 + "/applications/", `{"application": "web"}`, 403, "the organization's quota for changesInFlight is 0, it has 0"},
+		{"POST", web1 + "/applications/", `{"application": "web"}`, 403,
+			"the organization's quota for changesInFlight is 0, it has 0"},
 	})
 	s.quota(`{"changesInFlight": 1}`)
 	s.play([]exchange{
@@ -58,7 +59,13 @@ func TestObjectQuotas(t *testing.T) {
 		{"PUT", web1 + "/applications/web/services/nginx/_restart", "", 403, "is 1, it has 1 and this would add 1"},
 	})
 	var use model.QuotaUse
-	if err := json.Unmarshal([]byte(s.raw("GET", "/organizations/acme/quota", "").body), &use); err != nil || use.Default || use.Used.Bytes <= 0 || use.Used != (model.QuotaHas{Hosts: 2, Applications: 2, ChangesInFlight: 1, Bytes: use.Used.Bytes}) {
+	if err := json.Unmarshal([]byte(s.raw("GET", "/organizations/acme/quota", "").body), &use); err != nil ||
+		use.Default || use.Used.Bytes <= 0 || use.Used != (model.QuotaHas{
+		Hosts:           2,
+		Applications:    2,
+		ChangesInFlight: 1,
+		Bytes:           use.Used.Bytes,
+	}) {
 		t.Errorf("%+v %v", use, err)
 	}
 	s.play([]exchange{
@@ -132,7 +139,8 @@ func TestByteQuotaIsExact(t *testing.T) {
 	_, _ = rand.Read(random)
 	text := base64.StdEncoding.EncodeToString(random)
 	upload := func() answer {
-		return s.raw("POST", inAcme+"/applications/web/files/site.conf/content", "--B\r\nContent-Disposition: form-data; name=\"file\"; filename=\"x\"\r\n\r\n"+text+"\r\n--B--\r\n",
+		return s.raw("POST", inAcme+"/applications/web/files/site.conf/content",
+			"--B\r\nContent-Disposition: form-data; name=\"file\"; filename=\"x\"\r\n\r\n"+text+"\r\n--B--\r\n",
 			"Content-Type", "multipart/form-data; boundary=B")
 	}
 	s.quota(`{"bytes": ` + strconv.FormatInt(used()+300_000, 10) + `}`)
@@ -166,12 +174,18 @@ func TestOnlySiteSetsQuotas(t *testing.T) {
 		{"POST", "/users/", `{"username": "anna", "password": "long enough"}`, 201, ""},
 		{"PUT", "/organizations/acme/groups/admin", `{"users": [{"username": "admin"}, {"username": "anna"}]}`, 200, "anna"},
 	})
-	for _, c := range [][2]string{{"GET", "/quotas/"}, {"GET", "/quotas/acme"}, {"PUT", "/quotas/acme"}, {"DELETE", "/quotas/acme"}} {
+	for _, c := range [][2]string{
+		{"GET", "/quotas/"},
+		{"GET", "/quotas/acme"},
+		{"PUT", "/quotas/acme"},
+		{"DELETE", "/quotas/acme"},
+	} {
 		if a := s.raw(c[0], c[1], "{}", "Authorization", basicAuth("anna", "long enough")); a.status != 403 {
 			t.Errorf("%s %s by an administrator of the organization: %d", c[0], c[1], a.status)
 		}
 	}
-	if a := s.raw("GET", "/organizations/acme/quota", "", "Authorization", basicAuth("anna", "long enough")); a.status != 200 {
+	if a := s.raw("GET", "/organizations/acme/quota", "", "Authorization",
+		basicAuth("anna", "long enough")); a.status != 200 {
 		t.Errorf("one's own quota: %d %s", a.status, a.body)
 	}
 	s.quota(`{"hosts": 7}`)
@@ -183,7 +197,8 @@ func TestOnlySiteSetsQuotas(t *testing.T) {
 	})
 }
 
-// The error for too many requests names the quota and when to try again. Other organizations, and callers without rights, are not affected.
+// The error for too many requests names the quota and when to try again. Other organizations, and callers without
+// rights, are not affected.
 func TestRateQuotas(t *testing.T) {
 	t.Parallel()
 	s := newSite(t).seed()
@@ -196,7 +211,8 @@ func TestRateQuotas(t *testing.T) {
 			continue
 		}
 		refused++
-		if n, err := strconv.Atoi(a.header.Get("Retry-After")); err != nil || n < 1 || !strings.Contains(a.errors(t), "the organization's quota for requestsPerSecond is 1") {
+		if n, err := strconv.Atoi(a.header.Get("Retry-After")); err != nil || n < 1 ||
+			!strings.Contains(a.errors(t), "the organization's quota for requestsPerSecond is 1") {
 			t.Errorf("%v %s", a.header, a.body)
 		}
 		if b := s.raw("GET", "/organizations/other", ""); b.status != 200 {
@@ -209,7 +225,8 @@ func TestRateQuotas(t *testing.T) {
 	s.quota(`{"requestsPerSecond": 100000, "bytesPerSecond": 100}`)
 	refused = 0
 	for i := 0; i < 1000 && refused < 3; i++ {
-		a := s.raw("POST", "/organizations/acme/settings/", fmt.Sprintf(`{"key": "k%d", "value": "%s"}`, i, strings.Repeat("x", 10_000)))
+		a := s.raw("POST", "/organizations/acme/settings/",
+			fmt.Sprintf(`{"key": "k%d", "value": "%s"}`, i, strings.Repeat("x", 10_000)))
 		if a.status == 429 && strings.Contains(a.errors(t), "the organization's quota for bytesPerSecond is 100") {
 			refused++
 		}

@@ -12,15 +12,16 @@ import (
 	"github.com/muster-hq/muster/fsm/state"
 )
 
-// runRead runs a reading endpoint on the view in which the caller was found. If the caller waits, it uses the first later view with another
-// response.
+// runRead runs a reading endpoint on the view in which the caller was found. If the caller waits, it uses the first
+// later view with another response.
 func (c *call) runRead(view *state.View) (reply, error) {
 	at, given, err := c.position()
 	if err != nil {
 		return reply{}, err
 	}
 	if c.query.Has("wait") && !given {
-		return reply{}, model.Errorf(model.Invalid, "wait: give index too, the %s of the response that you have", spec.HeaderIndex)
+		return reply{}, model.Errorf(model.Invalid, "wait: give index too, the %s of the response that you have",
+			spec.HeaderIndex)
 	}
 	if given {
 		if view, err = c.atLeast(view, at); err != nil {
@@ -44,8 +45,13 @@ func (c *call) atLeast(view *state.View, p position) (*state.View, error) {
 	}
 	later, err := view.Await(c.req.Context(), p.index)
 	if err != nil {
-		return nil, &model.Error{Code: model.Unavailable, Err: err, Messages: []string{
-			"this node has not reached index " + strconv.FormatUint(p.index, 10) + " yet: try again, or read without an index if the cluster was restored since"}}
+		return nil, &model.Error{
+			Code: model.Unavailable,
+			Err:  err,
+			Messages: []string{
+				"this node has not reached index " + strconv.FormatUint(p.index, 10) +
+					" yet: try again, or read without an index if the cluster was restored since"},
+		}
 	}
 	return later, c.checkEpoch(later, p.epoch)
 }
@@ -56,12 +62,14 @@ func (c *call) checkEpoch(view *state.View, epoch uint64) error {
 		return nil
 	}
 	c.setStateHeaders(view.Epoch(), view.Index())
-	return model.Errorf(model.Gone, "index: it belongs to epoch %d, but the cluster was restored or recovered and is in epoch %d: read again without an index, and continue from %d-%d",
+	return model.Errorf(model.Gone, "index: it belongs to epoch %d, but the cluster was restored or recovered and is "+
+		"in epoch %d: read again without an index, and continue from %d-%d",
 		epoch, view.Epoch(), view.Epoch(), view.Index())
 }
 
-// missingError is a handler's NotFound error: the object may still be created, so a request can wait for it. Errors of scope are
-// not wrapped. They also hide what the caller may not see, and the time of the response would reveal which it is.
+// missingError is a handler's NotFound error: the object may still be created, so a request can wait for it. Errors of
+// scope are not wrapped. They also hide what the caller may not see, and the time of the response would reveal which it
+// is.
 type missingError struct{ error }
 
 func (e missingError) Unwrap() error { return e.error }
@@ -108,8 +116,8 @@ func sameAnswer(a reply, aErr error, b reply, bErr error) bool {
 
 func isMissing(err error) bool { return errors.As(err, new(missingError)) }
 
-// waitForNewer returns a response once the data that it shows has changed since index, at the latest after c.wait. Changes that the caller
-// cannot see do not end the wait. If-None-Match says what the caller has already.
+// waitForNewer returns a response once the data that it shows has changed since index, at the latest after c.wait.
+// Changes that the caller cannot see do not end the wait. If-None-Match says what the caller has already.
 func (c *call) waitForNewer(view *state.View, index uint64) (reply, error) {
 	start := time.Now()
 	first := view
@@ -146,7 +154,8 @@ func (c *call) waitForNewer(view *state.View, index uint64) (reply, error) {
 	return c.withNotModified(response), err
 }
 
-// waitContext returns a context that ends after wait, with the request, with the server, and when the caller's key or session expires.
+// waitContext returns a context that ends after wait, with the request, with the server, and when the caller's key or
+// session expires.
 func (c *call) waitContext(view *state.View, wait time.Duration) (context.Context, context.CancelFunc) {
 	c.endComputation()
 	if key := c.caller.key; key != nil && !key.Expires.IsZero() {
@@ -160,7 +169,10 @@ func (c *call) waitContext(view *state.View, wait time.Duration) (context.Contex
 		return ctx, cancel
 	}
 	unhook := context.AfterFunc(c.srv.cfg.Stop, cancel)
-	return ctx, func() { unhook(); cancel() }
+	return ctx, func() {
+		unhook()
+		cancel()
+	}
 }
 
 // setAgeHeader says how old this node's state may be.

@@ -139,13 +139,15 @@ func TestBlockingReadIgnoresHiddenWrites(t *testing.T) {
 	got := s.later("GET", settings+"?wait=1m&index="+a.at(), "", append(eve, "If-None-Match", a.header.Get("ETag"))...)
 	s.do("PUT", settings+"secret", `{"value": "y"}`)
 	w := s.do("POST", settings, `{"key": "plain", "value": 1}`)
-	if news := s.soon(got); news.index(t) < w.index(t) || !strings.Contains(news.body, "plain") || strings.Contains(news.body, "secret") {
+	if news := s.soon(got); news.index(t) < w.index(t) || !strings.Contains(news.body, "plain") ||
+		strings.Contains(news.body, "secret") {
 		t.Errorf("at %d, want %d: %s", news.index(t), w.index(t), news.body)
 	}
 	// Waiting does not reveal whether a hidden organization exists, either.
 	for _, org := range []string{"acme", "nope"} {
 		s.user("in-"+org, "", "")
-		a := s.soon(s.later("GET", "/organizations/"+org+"?wait=5m&index="+a.at(), "", "Authorization", basicAuth("in-"+org, "in-"+org+"-password")))
+		a := s.soon(s.later("GET", "/organizations/"+org+"?wait=5m&index="+a.at(), "", "Authorization",
+			basicAuth("in-"+org, "in-"+org+"-password")))
 		if a.status != 404 {
 			t.Errorf("%s: %d", org, a.status)
 		}
@@ -166,7 +168,8 @@ func (r *busyStore) Local() *state.View {
 	return v
 }
 
-// TestBlockingReadEndsAmongHiddenWrites checks that a read ends in time, even if hidden writes come faster than it can check them.
+// TestBlockingReadEndsAmongHiddenWrites checks that a read ends in time, even if hidden writes come faster than it can
+// check them.
 func TestBlockingReadEndsAmongHiddenWrites(t *testing.T) {
 	t.Parallel()
 	r := &busyStore{}
@@ -217,7 +220,11 @@ func TestRevokedCredentialsEndTheWait(t *testing.T) {
 		"reset":   func() { s.do("PUT", "/organizations/acme/applicationkeys/reset/_reset", "") },
 	} {
 		var key model.ApplicationKey
-		s.call(s.admin, client.Op{Name: "applicationkeys.create", Params: org, Body: map[string]any{"name": name, "method": "TOKEN", "group": "readonly"}}, &key)
+		s.call(s.admin, client.Op{
+			Name:   "applicationkeys.create",
+			Params: org,
+			Body:   map[string]any{"name": name, "method": "TOKEN", "group": "readonly"},
+		}, &key)
 		with := []string{"Authorization", "", spec.HeaderAppKey, key.Token}
 		a := s.do("GET", settings, "", with...)
 		got := s.later("GET", settings+"?wait=5m&index="+a.at(), "", with...)
@@ -265,7 +272,11 @@ func TestRevokedCredentialsEndTheWait(t *testing.T) {
 	// A key that expires during the wait.
 	var key model.ApplicationKey
 	expires := model.FormatTime(s.db.Local().Now().Add(4 * time.Second))
-	s.call(s.admin, client.Op{Name: "applicationkeys.create", Params: org, Body: map[string]any{"name": "short", "method": "TOKEN", "group": "readonly", "expirationDate": expires}}, &key)
+	s.call(s.admin, client.Op{
+		Name:   "applicationkeys.create",
+		Params: org,
+		Body:   map[string]any{"name": "short", "method": "TOKEN", "group": "readonly", "expirationDate": expires},
+	}, &key)
 	with = []string{"Authorization", "", spec.HeaderAppKey, key.Token}
 	a = s.raw("GET", settings, "", with...)
 	if a.status == 200 {
@@ -359,14 +370,18 @@ func TestWaitOutlivesTheLimitsForSlowClients(t *testing.T) {
 func TestStaleReads(t *testing.T) {
 	t.Parallel()
 	s, f := faultySite(t)
-	hang := func(ctx context.Context) error { <-ctx.Done(); return ctx.Err() }
+	hang := func(ctx context.Context) error {
+		<-ctx.Done()
+		return ctx.Err()
+	}
 	f.view.Store(&hang)
 	a := s.do("GET", "/organizations/?consistency=stale", "")
 	if a.header.Get(spec.HeaderAge) != "unknown" {
 		t.Errorf("the age is %q", a.header.Get(spec.HeaderAge))
 	}
 	next := strconv.FormatUint(a.index(t)+1, 10)
-	if a := s.raw("GET", "/organizations/?consistency=stale&index="+next, ""); a.status != 503 || a.header.Get("Retry-After") == "" {
+	if a := s.raw("GET", "/organizations/?consistency=stale&index="+next, ""); a.status != 503 ||
+		a.header.Get("Retry-After") == "" {
 		t.Errorf("an index that this node does not have: %d %s", a.status, a.body)
 	}
 	if a := s.raw("GET", "/organizations/?consistency=stale&index=2-1", ""); a.status != 503 {
@@ -393,7 +408,8 @@ func TestEpochAndIndexHeaders(t *testing.T) {
 	s := newSite(t).seed()
 	s.raw("GET", "/organizations/", "") // writes an audit record, since it shows secrets
 	for _, r := range [][3]string{
-		{"GET", "/organizations/", ""}, {"GET", "/organizations/nope", ""}, {"POST", settings, "{"}, {"GET", "/account/_verify", ""},
+		{"GET", "/organizations/", ""}, {"GET", "/organizations/nope", ""},
+		{"POST", settings, "{"}, {"GET", "/account/_verify", ""},
 		{"DELETE", settings + "nope", ""}, {"GET", "/flavors/", ""},
 	} {
 		if a := s.raw(r[0], r[1], r[2]); a.header.Get(spec.HeaderEpoch) != "1" || a.index(t) != s.db.Local().Index() {
@@ -401,7 +417,8 @@ func TestEpochAndIndexHeaders(t *testing.T) {
 		}
 	}
 	before := s.db.Local().Index()
-	if w := s.do("POST", settings, `{"key": "a", "value": 1}`); w.index(t) != before+1 || w.index(t) != s.db.Local().Index() {
+	if w := s.do("POST", settings, `{"key": "a", "value": 1}`); w.index(t) != before+1 ||
+		w.index(t) != s.db.Local().Index() {
 		t.Errorf("the write has index %d, and its response %d", s.db.Local().Index(), w.index(t))
 	}
 }

@@ -11,10 +11,12 @@ import (
 	"github.com/muster-hq/muster/internal/limits"
 )
 
-// register stores a registration until it is confirmed. If the name is taken, the response and its time are the same; only the mail says so.
+// register stores a registration until it is confirmed. If the name is taken, the response and its time are the same;
+// only the mail says so.
 func register(c *call, _ *state.View, _ scope) (any, error) {
 	if !c.srv.cfg.Login.Register {
-		return nil, model.Errorf(model.Forbidden, "registration is disabled on this server: ask its administrator for an account")
+		return nil, model.Errorf(model.Forbidden,
+			"registration is disabled on this server: ask its administrator for an account")
 	}
 	if err := c.limitAddress(); err != nil {
 		return nil, err
@@ -53,8 +55,8 @@ func register(c *call, _ *state.View, _ scope) (any, error) {
 	return done{true}, c.sendToken(user, token, taken)
 }
 
-// sendToken mails the token that confirms a registration, or logs it if there is no mailer. Anybody can give any address, so the
-// mail has no text of the request.
+// sendToken mails the token that confirms a registration, or logs it if there is no mailer. Anybody can give any
+// address, so the mail has no text of the request.
 func (c *call) sendToken(user model.User, token string, taken bool) error {
 	l := c.srv.cfg.Login
 	if l.Mail == nil {
@@ -65,7 +67,8 @@ func (c *call) sendToken(user model.User, token string, taken bool) error {
 		return nil
 	}
 	text := "Somebody, probably you, asked for an account of Muster" + at(l.PublicURL) + ".\n\n" +
-		"To confirm it within " + account.RegistrationLife.String() + ", run \"muster account confirm\" and type this token:\n\n  " + token + "\n\n" +
+		"To confirm it within " + account.RegistrationLife.String() +
+		", run \"muster account confirm\" and type this token:\n\n  " + token + "\n\n" +
 		"If it was not you, do nothing: there will be no such account.\n"
 	if taken {
 		text = "Somebody, probably you, asked for an account of Muster" + at(l.PublicURL) + ".\n\n" +

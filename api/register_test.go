@@ -54,7 +54,8 @@ func TestRegistrationByMail(t *testing.T) {
 		t.Fatalf("register: %d %s", first.status, first.body)
 	}
 	token := regexp.MustCompile(`this token:\s+(\S+)`).FindStringSubmatch(p.last())
-	if token == nil || !strings.HasPrefix(p.last(), "anna@example.org\n") || strings.Contains(first.body, token[1]) || strings.Contains(s.log.String(), token[1]) {
+	if token == nil || !strings.HasPrefix(p.last(), "anna@example.org\n") || strings.Contains(first.body, token[1]) ||
+		strings.Contains(s.log.String(), token[1]) {
 		t.Fatalf("letter %q, answer %s", p.last(), first.body)
 	}
 	if a := s.raw("GET", "/account", "", "Authorization", basicAuth("anna", "anna-password")); a.status != 401 {
@@ -66,12 +67,14 @@ func TestRegistrationByMail(t *testing.T) {
 	if a := anonymous("POST", "/account/_confirm", `{"token": "`+token[1]+`"}`); a.status != 200 {
 		t.Errorf("confirm: %d %s", a.status, a.body)
 	}
-	if a := s.raw("GET", "/account", "", "Authorization", basicAuth("anna", "anna-password")); a.status != 200 || strings.Contains(a.body, `"admin":true`) {
+	if a := s.raw("GET", "/account", "", "Authorization", basicAuth("anna", "anna-password")); a.status != 200 ||
+		strings.Contains(a.body, `"admin":true`) {
 		t.Errorf("the account: %d %s", a.status, a.body)
 	}
 	// Only the mail says that a name is taken, not the response.
 	again := anonymous("POST", "/account/_register", anna)
-	if again.status != first.status || again.body != first.body || !strings.Contains(p.last(), "taken already") || strings.Contains(p.last(), "this token") {
+	if again.status != first.status || again.body != first.body || !strings.Contains(p.last(), "taken already") ||
+		strings.Contains(p.last(), "this token") {
 		t.Errorf("a name that is taken: %d %s, letter %q", again.status, again.body, p.last())
 	}
 	for body, want := range map[string]string{
@@ -87,7 +90,8 @@ func TestRegistrationByMail(t *testing.T) {
 	p.mu.Lock()
 	p.broken = true
 	p.mu.Unlock()
-	if a := anonymous("POST", "/account/_register", strings.ReplaceAll(anna, "anna", "ben")); a.status != 503 || strings.Contains(a.body, "no mail") {
+	if a := anonymous("POST", "/account/_register", strings.ReplaceAll(anna, "anna", "ben")); a.status != 503 ||
+		strings.Contains(a.body, "no mail") {
 		t.Errorf("without a mail server that answers: %d %s", a.status, a.body)
 	}
 }

@@ -36,7 +36,8 @@ type request struct {
 	cancel context.CancelFunc // of the context of req
 }
 
-// maxPath is the largest escaped path in bytes. It fits a few names of 255 bytes and one file path, with each byte escaped.
+// maxPath is the largest escaped path in bytes. It fits a few names of 255 bytes and one file path, with each byte
+// escaped.
 const maxPath = 16 << 10
 
 // find looks up the route for the path and method.
@@ -47,7 +48,10 @@ func (c *call) find() error {
 		return model.Errorf(model.NotFound, "there is nothing at this path: the API is below %s", s.cfg.Root)
 	}
 	if len(rest) > maxPath {
-		return &statusError{http.StatusRequestURITooLong, model.Errorf(model.Invalid, "the path has %d bytes, and the limit is %d", len(rest), maxPath)}
+		return &statusError{
+			http.StatusRequestURITooLong,
+			model.Errorf(model.Invalid, "the path has %d bytes, and the limit is %d", len(rest), maxPath),
+		}
 	}
 	segs, err := spec.SplitPath(rest)
 	if err != nil {
@@ -66,7 +70,10 @@ func (c *call) find() error {
 	if !ok {
 		if len(allowed) > 0 {
 			c.header.Set("Allow", strings.Join(allowed, ", "))
-			return &statusError{http.StatusMethodNotAllowed, model.Errorf(model.Invalid, "the method %s is not allowed here: use %s", c.req.Method, strings.Join(allowed, ", "))}
+			return &statusError{
+				http.StatusMethodNotAllowed,
+				model.Errorf(model.Invalid, "the method %s is not allowed here: use %s", c.req.Method, strings.Join(allowed, ", ")),
+			}
 		}
 		return model.Errorf(model.NotFound, "the API has nothing at %s", c.req.URL.Path)
 	}
@@ -88,7 +95,8 @@ func (r *request) isRead() bool { return isRead(r.req.Method) }
 // stale reports whether the caller accepts this node's state, which may be old.
 func (r *request) stale() bool { return r.isRead() && r.query.Get("consistency") == "stale" }
 
-// flag reads a boolean parameter, ignoring case, since the published client sends True and False. Other values count as missing.
+// flag reads a boolean parameter, ignoring case, since the published client sends True and False. Other values count as
+// missing.
 func (r *request) flag(name string, missing bool) bool {
 	switch strings.ToLower(r.query.Get(name)) {
 	case "true", "1", "yes":
@@ -185,7 +193,8 @@ func (r *request) position() (position, bool, error) {
 	case len(n) == 2 && n[0] > 0:
 		return position{n[0], n[1]}, true, nil
 	}
-	return position{}, false, model.Errorf(model.Invalid, "index: give EPOCH-INDEX or INDEX, as %s and %s of a response say, not %q", spec.HeaderEpoch, spec.HeaderIndex, text)
+	return position{}, false, model.Errorf(model.Invalid,
+		"index: give EPOCH-INDEX or INDEX, as %s and %s of a response say, not %q", spec.HeaderEpoch, spec.HeaderIndex, text)
 }
 
 // numbers parses numbers that are joined by "-"; nil if the text is anything else.

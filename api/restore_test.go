@@ -7,8 +7,8 @@ import (
 	"github.com/muster-hq/muster/api/spec"
 )
 
-// TestRestoreInvalidatesCursors restores a snapshot. Tags, indexes and cursors from before are then refused, even if the
-// documents are equal, and the hints in the errors work.
+// TestRestoreInvalidatesCursors restores a snapshot. Tags, indexes and cursors from before are then refused, even if
+// the documents are equal, and the hints in the errors work.
 func TestRestoreInvalidatesCursors(t *testing.T) {
 	t.Parallel()
 	s := newSite(t).seed()
@@ -27,7 +27,8 @@ func TestRestoreInvalidatesCursors(t *testing.T) {
 
 	for _, tag := range []string{same.header.Get("ETag"), later.header.Get("ETag")} {
 		for _, verb := range []string{"PUT", "DELETE"} {
-			if a := s.raw(verb, settings+"a", `{"value": 3}`, "If-Match", tag); a.status != 412 || !strings.Contains(a.errors(t), "another epoch") {
+			if a := s.raw(verb, settings+"a", `{"value": 3}`, "If-Match", tag); a.status != 412 ||
+				!strings.Contains(a.errors(t), "another epoch") {
 				t.Errorf("%s with the tag %s: %d %s", verb, tag, a.status, a.body)
 			}
 		}
@@ -36,7 +37,8 @@ func TestRestoreInvalidatesCursors(t *testing.T) {
 		}
 	}
 	now := s.do("GET", settings+"a", "")
-	if string(now.body) != string(same.body) || now.header.Get(spec.HeaderEpoch) != "2" || !strings.HasPrefix(now.header.Get("ETag"), `"2-`) {
+	if string(now.body) != string(same.body) || now.header.Get(spec.HeaderEpoch) != "2" ||
+		!strings.HasPrefix(now.header.Get("ETag"), `"2-`) {
 		t.Errorf("after: %s, tag %s", now.body, now.header.Get("ETag"))
 	}
 	if a := s.raw("PUT", settings+"a", `{"value": 4}`, "If-Match", now.header.Get("ETag")); a.status != 200 {
@@ -44,7 +46,8 @@ func TestRestoreInvalidatesCursors(t *testing.T) {
 	}
 
 	for _, query := range []string{"?index=" + old, "?index=" + old + "&wait=1s"} {
-		if a := s.raw("GET", settings+"a"+query, ""); a.status != 410 || !strings.Contains(a.errors(t), "read again without an index, and continue from 2-") {
+		if a := s.raw("GET", settings+"a"+query, ""); a.status != 410 ||
+			!strings.Contains(a.errors(t), "read again without an index, and continue from 2-") {
 			t.Errorf("%s: %d %s", query, a.status, a.body)
 		}
 	}

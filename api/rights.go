@@ -37,19 +37,31 @@ func (c caller) rights(r state.Reader) []spec.Right {
 			}
 			env, err := lookup.ByID[model.EnvironmentRow](r, org.ID, envID)
 			if role := g.role(envID, hostID); err == nil && role.May(auth.SeeName) {
-				all = append(all, spec.Right{Organization: org.Name, Environment: env.Name, Host: hostName, May: allowedActions(role)})
+				all = append(all, spec.Right{
+					Organization: org.Name,
+					Environment:  env.Name,
+					Host:         hostName,
+					May:          allowedActions(role),
+				})
 			}
 		}
 	}
 	slices.SortFunc(all, func(a, b spec.Right) int {
-		return cmp.Or(cmp.Compare(a.Organization, b.Organization), cmp.Compare(a.Environment, b.Environment), cmp.Compare(a.Host, b.Host))
+		return cmp.Or(cmp.Compare(a.Organization, b.Organization),
+			cmp.Compare(a.Environment, b.Environment), cmp.Compare(a.Host, b.Host))
 	})
 	return all
 }
 
 // allowedActions returns the names of the actions that a role allows.
 func allowedActions(role auth.Role) []string {
-	names := []string{auth.Read: "read", auth.Design: "design", auth.Operate: "operate", auth.ReadSecret: "secrets", auth.Manage: "manage"}
+	names := []string{
+		auth.Read:       "read",
+		auth.Design:     "design",
+		auth.Operate:    "operate",
+		auth.ReadSecret: "secrets",
+		auth.Manage:     "manage",
+	}
 	allowed := []string{}
 	for action := auth.Read; role.May(action); action++ {
 		allowed = append(allowed, names[action])

@@ -13,7 +13,8 @@ func TestWritesStayWithinRights(t *testing.T) {
 	s.play([]exchange{
 		{"POST", inAcme + "/environments/", `{"name": "Prod"}`, 201, ""},
 		{"POST", inAcme + "/environments/", `{"name": "Lab"}`, 201, ""},
-		{"POST", inAcme + "/environments/Prod/hosts/", `{"name": "vault", "settings": [{"key": "pw", "value": "s3cret", "schema": {"secret": true}}]}`, 201, ""},
+		{"POST", inAcme + "/environments/Prod/hosts/",
+			`{"name": "vault", "settings": [{"key": "pw", "value": "s3cret", "schema": {"secret": true}}]}`, 201, ""},
 		{"POST", inAcme + "/environments/Prod/hosts/", `{"name": "front"}`, 201, ""},
 	})
 	s.user("hana", "users", "acme") // one host is hidden from her

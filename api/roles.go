@@ -14,7 +14,9 @@ import (
 
 func roleEndpoints() map[string]endpoint {
 	return objects[model.RoleRow, model.Role, *model.RoleRow]{
-		read: auth.Read, change: auth.Operate, secrets: marksSecrets,
+		read:    auth.Read,
+		change:  auth.Operate,
+		secrets: marksSecrets,
 		doc: func(c *call, r state.Reader, at scope, row *model.RoleRow) model.Role {
 			return document.Role(r, row, c.show(at.role))
 		},
@@ -33,8 +35,9 @@ func roleEndpoints() map[string]endpoint {
 }
 
 func errRoleRights() error {
-	return model.Errorf(model.Forbidden, "a role that gives labels, applications or settings reads and changes all hosts, "+
-		"which needs the group users or admin everywhere: ask an administrator of the organization")
+	return model.Errorf(model.Forbidden,
+		"a role that gives labels, applications or settings reads and changes all hosts, "+
+			"which needs the group users or admin everywhere: ask an administrator of the organization")
 }
 
 // checkMayWriteRoles checks the caller's rights for the roles that a transaction writes.
@@ -47,7 +50,8 @@ func (at scope) checkMayWriteRoles(tx *state.Tx) error {
 	if needed && !at.grants.mayEverywhere(auth.ReadSecret) {
 		return errRoleRights()
 	}
-	if at.owner.Level == model.LevelRole && len(state.Changed[model.SettingRow](tx)) > 0 && !at.grants.mayEverywhere(auth.Operate) {
+	if at.owner.Level == model.LevelRole && len(state.Changed[model.SettingRow](tx)) > 0 &&
+		!at.grants.mayEverywhere(auth.Operate) {
 		return model.Errorf(model.Forbidden, "the settings of a role override those of all environments, "+
 			"so you must be allowed to change settings everywhere: ask an administrator of the organization")
 	}

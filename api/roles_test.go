@@ -28,11 +28,13 @@ func work(r spec.Route) string {
 		return "copy"
 	case verb == "reenroll", verb == "separate", r.Name == "host.machine.token": // the token gives the host's secrets
 		return "enroll"
-	case r.Name == "host.drift.adopt", r.Name == "hosts.run", r.Name == "host.ssh.request": // it reads a file of the machine
+	case r.Name == "host.drift.adopt", r.Name == "hosts.run", r.Name == "host.ssh.request":
+		// It reads a file of the machine.
 		return "enroll"
 	case r.Name == "platforms.machines.delete":
 		return "operate"
-	case starts("inventory.designs.", "trees.", "applications.", "platforms.", "distributions."), r.Level == "application", r.Level == "platform", r.Level == "distribution":
+	case starts("inventory.designs.", "trees.", "applications.", "platforms.", "distributions."), r.Level == "application",
+		r.Level == "platform", r.Level == "distribution":
 		return "design"
 	}
 	return "operate"
@@ -50,8 +52,9 @@ func mayWork() map[string][]string {
 	}
 }
 
-// TestGroupsAtEveryLevel tries every write as a member of every group at the organization, the environment and the host, and
-// expects what the contract says. It also checks that callers who may not see secrets get none in any response.
+// TestGroupsAtEveryLevel tries every write as a member of every group at the organization, the environment and the
+// host, and expects what the contract says. It also checks that callers who may not see secrets get none in any
+// response.
 func TestGroupsAtEveryLevel(t *testing.T) {
 	longSequence(t)
 	newHostileSite(t).tryGroups(t)
@@ -72,7 +75,11 @@ func (w *hostileSite) tryGroups(t *testing.T) {
 			name := "m-" + at.name + "-" + strings.ReplaceAll(group, " ", "")
 			w.person(name, hash)
 			w.join(name, group, at.where)
-			members = append(members, member{testCaller{role: group + " of " + at.where, headers: []string{"Authorization", basicAuth(name, callerPassword)}}, group, depth})
+			members = append(members, member{
+				testCaller{role: group + " of " + at.where, headers: []string{"Authorization", basicAuth(name, callerPassword)}},
+				group,
+				depth,
+			})
 		}
 	}
 	list := make([]testCaller, len(members))
@@ -97,7 +104,8 @@ func (w *hostileSite) tryGroups(t *testing.T) {
 			tries += len(answers)
 			for _, a := range answers {
 				index += w.auditedReads(a)
-				if hasSecret := strings.Contains(a.Body.String(), "s3cret"); hasSecret && slices.Contains(mayWork()[m.group], "copy") {
+				if hasSecret := strings.Contains(a.Body.String(), "s3cret"); hasSecret &&
+					slices.Contains(mayWork()[m.group], "copy") {
 					shown++
 				} else if hasSecret {
 					t.Errorf("%s %s as %s shows a secret: %d %s", r.Method, r.Pattern, m.role, a.Code, a.Body)
@@ -105,7 +113,8 @@ func (w *hostileSite) tryGroups(t *testing.T) {
 				if strings.Contains(a.Body.String(), "0rgonly") {
 					shownOfOrg++
 					if m.depth > 0 || !slices.Contains(mayWork()[m.group], "copy") {
-						t.Errorf("%s %s as %s shows what depends on a secret of the organization: %d %s", r.Method, r.Pattern, m.role, a.Code, a.Body)
+						t.Errorf("%s %s as %s shows what depends on a secret of the organization: %d %s",
+							r.Method, r.Pattern, m.role, a.Code, a.Body)
 					}
 				}
 			}
@@ -115,11 +124,16 @@ func (w *hostileSite) tryGroups(t *testing.T) {
 			if now := w.db.Local().Index(); now != index && r.Name != "organizations.export" { // that is recorded
 				t.Errorf("%s %s as %s, only tried, moved the state from %d to %d", r.Method, r.Pattern, m.role, index, now)
 			}
-			depth := min(strings.Count(r.Pattern, "{org}")+strings.Count(r.Pattern, "{env}")+strings.Count(r.Pattern, "{host}"), 3) - 1
+			depth := min(strings.Count(r.Pattern, "{org}")+strings.Count(r.Pattern, "{env}")+strings.Count(r.Pattern, "{host}"),
+				3) - 1
 			if depth > 0 && work(r) == "copy" { // the copy needs rights at the parent
 				depth--
 			}
-			if slices.ContainsFunc([]string{"rollouts.", "inventory.runs.", "orchestrations.contexts.", "requests."}, func(p string) bool { return strings.HasPrefix(r.Name, p) }) { // the rights at their hosts count
+			// The rights at their hosts count.
+			if slices.ContainsFunc([]string{"rollouts.", "inventory.runs.", "orchestrations.contexts.", "requests."},
+				func(p string) bool {
+					return strings.HasPrefix(r.Name, p)
+				}) {
 				depth = 2
 			}
 			want := "done"
@@ -137,7 +151,9 @@ func (w *hostileSite) tryGroups(t *testing.T) {
 				want = "refused"
 			case r.Name == "jobs.update" && m.group == model.GroupAuditors: // the job runs with the rights of an administrator
 				want = "refused"
-			case (r.Name == "roles.delete" || r.Name == "roles.update" || r.Name == "roles.rename") && m.group == model.GroupAuditors: // the role gives a setting
+			case (r.Name == "roles.delete" || r.Name == "roles.update" || r.Name == "roles.rename") &&
+				m.group == model.GroupAuditors:
+				// The role gives a setting.
 				want = "refused"
 			case depth < m.depth, !slices.Contains(mayWork()[m.group], work(r)):
 				want = "refused"
@@ -146,7 +162,8 @@ func (w *hostileSite) tryGroups(t *testing.T) {
 			switch {
 			case a.Code == http.StatusForbidden:
 				got = "refused"
-			case a.Code == http.StatusNotFound && strings.Contains(problem(a), "no work on a machine"): // the rights were sufficient, but there is no work
+			case a.Code == http.StatusNotFound && strings.Contains(problem(a), "no work on a machine"):
+				// The rights were sufficient, but there is no work.
 			case a.Code == http.StatusNotFound && strings.Contains(problem(a), "the platform has no objects"): // likewise
 			case a.Code == http.StatusNotFound && strings.Contains(problem(a), "has no waiver"): // likewise
 			case a.Code == http.StatusNotFound && strings.Contains(problem(a), "no machine with the code"): // likewise
@@ -156,7 +173,8 @@ func (w *hostileSite) tryGroups(t *testing.T) {
 				got = fmt.Sprint(a.Code)
 			}
 			if got != want {
-				t.Errorf("%s %s (%s, %s) as %s: %s, want %s: %d %.300s", r.Method, r.Pattern, r.Name, work(r), m.role, got, want, a.Code, a.Body)
+				t.Errorf("%s %s (%s, %s) as %s: %s, want %s: %d %.300s",
+					r.Method, r.Pattern, r.Name, work(r), m.role, got, want, a.Code, a.Body)
 			}
 		}
 	}
@@ -166,7 +184,8 @@ func (w *hostileSite) tryGroups(t *testing.T) {
 	t.Logf("%d requests of %d members, %d responses with a secret that the caller may see", tries, len(members), shown)
 }
 
-// auditedReads returns how many files of machines a request has read. The audit record of each is a commit, also in a dry run.
+// auditedReads returns how many files of machines a request has read. The audit record of each is a commit, also in a
+// dry run.
 func (w *hostileSite) auditedReads(a *httptest.ResponseRecorder) (n uint64) {
 	if a.Code != http.StatusOK {
 		return 0
@@ -179,22 +198,30 @@ func (w *hostileSite) auditedReads(a *httptest.ResponseRecorder) (n uint64) {
 	return n
 }
 
-// hideSecrets stores a secret in every possible setting, and in rendered files. What contains "0rgonly" is, or depends on, a secret of the
-// organization: settings, a field of a value, the output and the error of a program, and a digest.
+// hideSecrets stores a secret in every possible setting, and in rendered files. What contains "0rgonly" is, or depends
+// on, a secret of the organization: settings, a field of a value, the output and the error of a program, and a digest.
 func (w *hostileSite) hideSecrets() {
 	w.t.Helper()
 	o := "/organizations/acme"
 	w.carryOut("printed before", false)
 	w.play([]exchange{
-		{"POST", o + "/settings/?trigger_application_handler=false", `{"key": "orgpw", "value": "0rgonly-1", "schema": {"secret": true}}`, 201, ""},
-		{"POST", o + "/settings/?trigger_application_handler=false", `{"key": "accounts", "value": [{"name": "bob", "pin": "0rgonly-2"}], "schema": {"items": {"properties": {"pin": {"secret": true}}}}}`, 201, ""},
+		{"POST", o + "/settings/?trigger_application_handler=false",
+			`{"key": "orgpw", "value": "0rgonly-1", "schema": {"secret": true}}`, 201, ""},
+		{"POST", o + "/settings/?trigger_application_handler=false",
+			`{"key": "accounts", "value": [{"name": "bob", "pin": "0rgonly-2"}], "schema": {"items": {"properties": {"pin": {"secret": true}}}}}`, 201, ""},
 	})
-	for i, owner := range []string{o, o + "/environments/Dev", web1, web1 + "/applications/web", web1 + "/platform", web1 + "/distribution",
-		o + "/platforms/cloud", o + "/distributions/os", o + "/hostgroups/all", o + "/roles/fronts"} {
+	for i, owner := range []string{
+		o, o + "/environments/Dev", web1, web1 + "/applications/web", web1 + "/platform", web1 + "/distribution",
+		o + "/platforms/cloud", o + "/distributions/os", o + "/hostgroups/all", o + "/roles/fronts",
+	} {
 		secret := fmt.Sprintf(`{"key": "pw", "value": "s3cret-%d", "schema": {"type": "string", "secret": true}}`, i)
 		w.play([]exchange{{"POST", owner + "/settings/?trigger_application_handler=false", secret, 201, ""}})
 	}
-	for _, file := range []string{"applications/web/files/site.conf", "platforms/cloud/files/site.conf", "distributions/os/files/site.conf"} {
+	for _, file := range []string{
+		"applications/web/files/site.conf",
+		"platforms/cloud/files/site.conf",
+		"distributions/os/files/site.conf",
+	} {
 		body, kind := form("file", "listen ${port} ${pw} ${orgpw} <#list accounts as a>${a.pin}</#list>;\n")
 		if a := w.raw("POST", o+"/"+file+"/content", body, "Content-Type", kind); a.status != http.StatusOK {
 			w.t.Fatalf("%s: %d %s", file, a.status, a.body)
@@ -214,7 +241,8 @@ func (w *hostileSite) hideSecrets() {
 	})
 }
 
-// tryAs sends a request to a route, as a dry run if it writes; a second time for the secret setting, if the path has a key.
+// tryAs sends a request to a route, as a dry run if it writes; a second time for the secret setting, if the path has a
+// key.
 func (w *hostileSite) tryAs(p testCaller, r spec.Route) []*httptest.ResponseRecorder {
 	w.t.Helper()
 	body, ok := tried[r.Name+" "+r.Level]

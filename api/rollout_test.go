@@ -71,11 +71,16 @@ func TestRolloutOfAWrite(t *testing.T) {
 	a := s.raw("POST", web1+"/applications/", `{"application": "web"}`)
 	plans := inAcme + "/rollouts/"
 	at := plans + a.header.Get(spec.HeaderRollout)
-	s.play([]exchange{{"GET", at, "", 200, `{"processed":0,"failed":0,"pending":1,"failures":[],"waiting":[{"environment":"Dev","host":"web1","orderNum":0,`}})
+	s.play([]exchange{{
+		"GET", at, "", 200,
+		`{"processed":0,"failed":0,"pending":1,"failures":[],"waiting":[{"environment":"Dev","host":"web1","orderNum":0,`,
+	}})
 	<-s.finish(1, model.TaskError)
 	s.play([]exchange{
-		{"GET", at, "", 200, `{"processed":1,"failed":1,"pending":0,"failures":[{"environment":"Dev","host":"web1","orderNum":0,`},
-		{"GET", plans + "x", "", 404, "X-Muster-Rollout"}, {"GET", plans + "c", "", 404, ""}, {"GET", plans + "i-1", "", 404, ""},
+		{"GET", at, "", 200,
+			`{"processed":1,"failed":1,"pending":0,"failures":[{"environment":"Dev","host":"web1","orderNum":0,`},
+		{"GET", plans + "x", "", 404, "X-Muster-Rollout"}, {"GET", plans + "c", "", 404, ""},
+		{"GET", plans + "i-1", "", 404, ""},
 		{"GET", plans + strings.Repeat("c1.", 256) + "c1", "", 404, ""},
 	})
 	if got := s.raw("PUT", inAcme+"/environments/Dev", `{"description": "d"}`).header.Get(spec.HeaderRollout); got != "" {
@@ -88,7 +93,10 @@ func TestRolloutOfAWrite(t *testing.T) {
 	first := s.raw("PUT", restart, "", "Idempotency-Key", key)
 	<-over
 	again := s.raw("PUT", restart, "", "Idempotency-Key", key)
-	for name, want := range map[string]string{spec.HeaderChanges: "processed=1, failed=0, pending=0", spec.HeaderRollout: first.header.Get(spec.HeaderRollout)} {
+	for name, want := range map[string]string{
+		spec.HeaderChanges: "processed=1, failed=0, pending=0",
+		spec.HeaderRollout: first.header.Get(spec.HeaderRollout),
+	} {
 		if got := again.header.Get(name); want == "" || got != want {
 			t.Errorf("sent again: %s: %q, want %q", name, got, want)
 		}
@@ -127,7 +135,8 @@ func TestPlanOfManyChanges(t *testing.T) {
 			if err != nil {
 				return err
 			}
-			if _, err := orchestrate.InstallApplication(tx, o.ID, h.ID, model.ApplicationContext{Application: "web"}); err != nil {
+			if _, err := orchestrate.InstallApplication(tx, o.ID, h.ID,
+				model.ApplicationContext{Application: "web"}); err != nil {
 				return err
 			}
 		}
@@ -136,7 +145,8 @@ func TestPlanOfManyChanges(t *testing.T) {
 	<-s.finish(n, model.TaskOK)
 	over := s.finish(n, model.TaskOK)
 	set := inAcme + "/environments/Dev/settings/?wait=60s&no_delete=true"
-	a := s.raw("PUT", set, `{"newOrUpdatedSettings": [{"key": "port", "value": "81"}]}`, "Idempotency-Key", "0123456789abcdef")
+	a := s.raw("PUT", set, `{"newOrUpdatedSettings": [{"key": "port", "value": "81"}]}`,
+		"Idempotency-Key", "0123456789abcdef")
 	<-over
 	plan := a.header.Get(spec.HeaderRollout)
 	got := a.header.Get(spec.HeaderChanges)
@@ -144,12 +154,15 @@ func TestPlanOfManyChanges(t *testing.T) {
 	if got != want || plan == "" || len(plan) > 64 {
 		t.Errorf("%d %q, want %q; plan %q", a.status, got, want, plan)
 	}
-	again := s.raw("PUT", set, `{"newOrUpdatedSettings": [{"key": "port", "value": "81"}]}`, "Idempotency-Key", "0123456789abcdef")
-	if again.header.Get(spec.HeaderRollout) != plan || again.header.Get(spec.HeaderChanges) != a.header.Get(spec.HeaderChanges) {
+	again := s.raw("PUT", set, `{"newOrUpdatedSettings": [{"key": "port", "value": "81"}]}`,
+		"Idempotency-Key", "0123456789abcdef")
+	if again.header.Get(spec.HeaderRollout) != plan ||
+		again.header.Get(spec.HeaderChanges) != a.header.Get(spec.HeaderChanges) {
 		t.Errorf("sent again: %v", again.header)
 	}
 	s.play([]exchange{
-		{"GET", inAcme + "/rollouts/" + plan, "", 200, fmt.Sprintf(`{"processed":%d,"failed":0,"pending":0,"failures":[],`, n)},
+		{"GET", inAcme + "/rollouts/" + plan, "", 200,
+			fmt.Sprintf(`{"processed":%d,"failed":0,"pending":0,"failures":[],`, n)},
 		{"POST", "/organizations/", `{"name": "rival"}`, 201, ""},
 		{"GET", "/organizations/rival/rollouts/" + plan, "", 404, "X-Muster-Rollout"},
 	})
@@ -173,14 +186,16 @@ func TestWritesThatWait(t *testing.T) {
 		<-over
 	}
 	over := s.finish(1, model.TaskError)
-	s.changes("PUT", inAcme+"/environments/Dev/settings/?wait=60s&no_delete=true", `{"newOrUpdatedSettings": [{"key": "port", "value": "81"}]}`, 200, "processed=1, failed=1, pending=0")
+	s.changes("PUT", inAcme+"/environments/Dev/settings/?wait=60s&no_delete=true",
+		`{"newOrUpdatedSettings": [{"key": "port", "value": "81"}]}`, 200, "processed=1, failed=1, pending=0")
 	<-over
 	// Nothing to wait for.
 	s.changes("POST", inAcme+"/environments/?wait=60s", `{"name": "Quiet"}`, 201, "processed=0, failed=0, pending=0")
 	s.changes("DELETE", inAcme+"/environments/Quiet?wait=false", "", 204, "")
 	before := s.db.Local().Index()
 	for _, bad := range []string{"x", "-1s", "6m", "5"} {
-		if a := s.raw("PUT", restart+"?wait="+bad, ""); a.status != http.StatusBadRequest || !strings.Contains(a.errors(t), "wait:") {
+		if a := s.raw("PUT", restart+"?wait="+bad, ""); a.status != http.StatusBadRequest ||
+			!strings.Contains(a.errors(t), "wait:") {
 			t.Errorf("wait=%s: %d %s", bad, a.status, a.body)
 		}
 	}
@@ -190,7 +205,8 @@ func TestWritesThatWait(t *testing.T) {
 	// Hosts that the caller may not read are neither waited for nor counted.
 	s.user("ann", "users", "acme")
 	s.join("ann", model.GroupNoAccess, "acme/Dev/web1")
-	a := s.raw("PUT", inAcme+"/environments/Dev/settings/?wait=60s&no_delete=true", `{"newOrUpdatedSettings": [{"key": "port", "value": "82"}]}`, "Authorization", basicAuth("ann", "ann-password"))
+	a := s.raw("PUT", inAcme+"/environments/Dev/settings/?wait=60s&no_delete=true",
+		`{"newOrUpdatedSettings": [{"key": "port", "value": "82"}]}`, "Authorization", basicAuth("ann", "ann-password"))
 	if got := a.header.Get("X-Muster-Changes"); a.status != 200 || got != "processed=0, failed=0, pending=0" {
 		t.Errorf("hidden hosts: %d %q", a.status, got)
 	}

@@ -33,7 +33,12 @@ func rolloutEndpoints() map[string]endpoint {
 	}
 	for _, verb := range []string{rollout.VerbPause, rollout.VerbResume, rollout.VerbCancel, rollout.VerbRetry} {
 		control := func(c *call, tx *state.Tx, at scope) (any, error) { return c.controlRollout(tx, at, verb) }
-		all["rollouts."+verb] = endpoint{need: auth.SeeName, secrets: noSecrets, overQuota: verb == rollout.VerbPause || verb == rollout.VerbCancel, write: control}
+		all["rollouts."+verb] = endpoint{
+			need:      auth.SeeName,
+			secrets:   noSecrets,
+			overQuota: verb == rollout.VerbPause || verb == rollout.VerbCancel,
+			write:     control,
+		}
 	}
 	return all
 }
@@ -45,7 +50,11 @@ func (c *call) rollouts(r state.Reader, at scope) rollout.Viewer {
 	}
 	top := at.grants.role("", "")
 	return rollout.Viewer{
-		State: r, OrgID: at.org.ID, MayRead: may(auth.Read), MayOperate: may(auth.Operate), See: c.sees(r, at),
+		State:      r,
+		OrgID:      at.org.ID,
+		MayRead:    may(auth.Read),
+		MayOperate: may(auth.Operate),
+		See:        c.sees(r, at),
 		MayExecute: func(envID, hostID string) bool { return at.mayExecute(r, envID, hostID) },
 		Uniform:    top == auth.Admin || (top.May(auth.Read) && len(at.grants.groups) == 1),
 		MayEdit: func(e *model.Edit) bool {
@@ -71,14 +80,16 @@ func (c *call) waves(r state.Reader, at scope) (w model.Waves, err error) {
 	w.Check = c.query.Get("check")
 	w.Soak = c.query.Get("soak")
 	if c.query.Has("check") && w.Check == "" {
-		return w, model.Errorf(model.Invalid, "check is empty: give a shell command, or leave the parameter out; nothing was done")
+		return w, model.Errorf(model.Invalid,
+			"check is empty: give a shell command, or leave the parameter out; nothing was done")
 	} else if w.Check != "" {
 		w.Author = c.caller.jobActor()
 	}
 	if text := c.query.Get("max_failures"); text != "" {
 		n, err := strconv.Atoi(text)
 		if err != nil || n < 0 {
-			return w, model.Errorf(model.Invalid, "max_failures is %.40q: give the number of failed hosts at which the rollout stops", text)
+			return w, model.Errorf(model.Invalid,
+				"max_failures is %.40q: give the number of failed hosts at which the rollout stops", text)
 		}
 		w.MaxFailures = max(n, 1) // 0 tolerates none, too
 	}
@@ -101,13 +112,15 @@ func (c *call) mayCheck(r state.Reader, at scope, w model.Waves, hosts []*model.
 		if err := c.world().MayCheck(r, w.Author, h); err != nil && at.mayRead(h) {
 			return model.Errorf(model.Forbidden, "the check cannot run on host %q, so nothing was done: %s", h.Name, err)
 		} else if err != nil {
-			return model.Errorf(model.Forbidden, "the check cannot run, so nothing was done: the write also changes a host that you may not see")
+			return model.Errorf(model.Forbidden,
+				"the check cannot run, so nothing was done: the write also changes a host that you may not see")
 		}
 	}
 	return nil
 }
 
-// findHost returns the host with an id, a name, or a name like ENVIRONMENT/HOST, among those that the caller may read. Error: Invalid.
+// findHost returns the host with an id, a name, or a name like ENVIRONMENT/HOST, among those that the caller may read.
+// Error: Invalid.
 func (at scope) findHost(r state.Reader, field, name string) (*model.HostRow, error) {
 	if h, err := lookup.ByID[model.HostRow](r, at.org.ID, name); err == nil && at.mayRead(h) {
 		return h, nil
@@ -129,7 +142,8 @@ func (at scope) findHost(r state.Reader, field, name string) (*model.HostRow, er
 	case 1:
 		return found[0], nil
 	}
-	return nil, model.Errorf(model.Invalid, "%s: several environments have a host %.200q: write it as ENVIRONMENT/HOST", field, name)
+	return nil, model.Errorf(model.Invalid, "%s: several environments have a host %.200q: write it as ENVIRONMENT/HOST",
+		field, name)
 }
 
 // beginRollout records the changes that a write causes as a rollout, unless the endpoint has set one.
@@ -235,8 +249,10 @@ func revertRollout(c *call, tx *state.Tx, at scope) (any, error) {
 		return nil, err
 	}
 	may := func(h *model.HostRow, a *model.HostAction) error {
-		if len(a.Settings) > 0 && !at.grants.role(h.EnvID(), h.ID).May(auth.ReadSecret) { // their parameters may no longer hide them
-			return model.Errorf(model.Forbidden, "the earlier settings of host %q may be secret: ask a member of its group users to revert", h.Name)
+		// Their parameters may no longer hide them.
+		if len(a.Settings) > 0 && !at.grants.role(h.EnvID(), h.ID).May(auth.ReadSecret) {
+			return model.Errorf(model.Forbidden,
+				"the earlier settings of host %q may be secret: ask a member of its group users to revert", h.Name)
 		}
 		return cmp.Or(at.mayAct(tx.Before(), h, a), at.mayJoinRoles(tx.Untracked(), []*model.HostRow{h}, a))
 	}
@@ -284,7 +300,9 @@ func (p rolloutPages) Page(after string, limit int) (page any, last string, more
 
 func listRollouts(c *call, r state.Reader, at scope) (_ any, err error) {
 	f := rollout.Filter{Actor: c.query.Get("actor")}
-	if f.State, err = c.stateParameter(rollout.StateOpen, model.RolloutPaused, model.RolloutStopped, model.RolloutReverted, model.RolloutReplaced); err != nil {
+	f.State, err = c.stateParameter(rollout.StateOpen, model.RolloutPaused, model.RolloutStopped,
+		model.RolloutReverted, model.RolloutReplaced)
+	if err != nil {
 		return nil, err
 	}
 	if f.Since, err = c.timeParameter(r, "since"); err != nil {
@@ -319,7 +337,8 @@ func (c *call) setRolloutHeader(id string) {
 		c.header.Set(spec.HeaderBatch, c.rollout.Waves.Batch)
 	}
 	if c.rollout != nil && c.rollout.InWaves() && c.rollout.Wave == 0 && len(c.rollout.Carries) > 0 {
-		c.header.Add(spec.HeaderWarning, "hosts also get the edit of rollout "+c.rollout.Carries[0]+", which has not reached them, so its limits apply")
+		c.header.Add(spec.HeaderWarning,
+			"hosts also get the edit of rollout "+c.rollout.Carries[0]+", which has not reached them, so its limits apply")
 	}
 }
 
@@ -328,10 +347,15 @@ func (c *call) restored(ctx context.Context) (spec.Restored, error) {
 	out := spec.Restored{Done: true, Paused: []spec.PausedRollout{}}
 	view, err := c.srv.cfg.Store.View(ctx)
 	if err != nil {
-		return out, model.Errorf(model.Unknown, "the snapshot was restored, but its paused rollouts cannot be listed: see muster rollout list --state paused")
+		return out, model.Errorf(model.Unknown,
+			"the snapshot was restored, but its paused rollouts cannot be listed: see muster rollout list --state paused")
 	}
 	for _, ro := range rollout.ListOpen(view) {
-		out.Paused = append(out.Paused, spec.PausedRollout{Organization: lookup.OrganizationName(view, ro.OrgID), ID: ro.ID, Description: ro.Title})
+		out.Paused = append(out.Paused, spec.PausedRollout{
+			Organization: lookup.OrganizationName(view, ro.OrgID),
+			ID:           ro.ID,
+			Description:  ro.Title,
+		})
 	}
 	return out, nil
 }

@@ -48,7 +48,8 @@ func createRun(c *call, tx *state.Tx, at scope, req spec.RunRequest) (any, error
 	var hostIDs []string
 	for _, h := range selected.Hosts {
 		if !at.grants.role(h.Row.EnvID(), h.Row.ID).May(auth.Operate) {
-			return nil, model.Errorf(model.Forbidden, "your groups do not allow running commands on host %q: select other hosts, or ask an administrator of the organization", h.Row.Name)
+			return nil, model.Errorf(model.Forbidden, "your groups do not allow running commands on host %q: "+
+				"select other hosts, or ask an administrator of the organization", h.Row.Name)
 		}
 		if _, ok := state.Find[model.Agent](tx.Untracked(), model.AgentOfHost(h.Row.ID)); ok {
 			hostIDs = append(hostIDs, h.Row.ID)
@@ -68,7 +69,14 @@ func createRun(c *call, tx *state.Tx, at scope, req spec.RunRequest) (any, error
 
 // describeRun returns a run as if it had only the hosts that the caller may see.
 func describeRun(r state.Reader, at scope, run inventory.Run) spec.Run {
-	out := spec.Run{ID: run.ID, Command: run.Command, By: run.By, Created: run.Created, Expires: run.Expires, State: run.State}
+	out := spec.Run{
+		ID:      run.ID,
+		Command: run.Command,
+		By:      run.By,
+		Created: run.Created,
+		Expires: run.Expires,
+		State:   run.State,
+	}
 	seesAll := at.grants.mayEverywhere(auth.Read)
 	if at.grants.mayEverywhere(auth.ReadSecret) { // a selector may name hidden hosts and values of settings
 		out.Q = run.Selector
@@ -96,7 +104,9 @@ func describeRun(r state.Reader, at scope, run inventory.Run) spec.Run {
 func (c *call) visibleRun(r state.Reader, at scope) (inventory.Run, error) {
 	if row, ok := state.Get[model.RunRow](r, c.params["run"]); ok && row.OrgID == at.org.ID {
 		run, err := inventory.LoadRun(r, row)
-		if err != nil || slices.ContainsFunc(run.HostIDs(), func(id string) bool { return at.hostRole(r, id).May(auth.Read) }) {
+		if err != nil || slices.ContainsFunc(run.HostIDs(), func(id string) bool {
+			return at.hostRole(r, id).May(auth.Read)
+		}) {
 			return run, err
 		}
 	}
@@ -146,7 +156,12 @@ func showRun(c *call, r state.Reader, at scope) (any, error) {
 	if err != nil || after < 0 {
 		return nil, model.Errorf(model.Invalid, "after: give the field next of an earlier response")
 	}
-	out := spec.RunProgress{Run: describeRun(r, at, run), Answers: c.runAnswers(r, at, run, after), Waiting: []spec.WaitingHost{}, Next: run.Batches}
+	out := spec.RunProgress{
+		Run:     describeRun(r, at, run),
+		Answers: c.runAnswers(r, at, run, after),
+		Waiting: []spec.WaitingHost{},
+		Next:    run.Batches,
+	}
 	var online []spec.WaitingHost
 	for _, id := range run.Waiting() {
 		switch h, ok := state.Get[model.HostRow](r, id); {
@@ -176,8 +191,12 @@ func (c *call) runAnswers(r state.Reader, at scope, run inventory.Run, after int
 			continue
 		}
 		out := spec.RunAnswer{
-			HostName: nameOfHost(r, h), Command: cmp.Or(a.Command, run.Command), Status: "unchanged", Version: a.Version,
-			DurationMS: a.DurationMS, ExitStatus: a.ExitStatus,
+			HostName:   nameOfHost(r, h),
+			Command:    cmp.Or(a.Command, run.Command),
+			Status:     "unchanged",
+			Version:    a.Version,
+			DurationMS: a.DurationMS,
+			ExitStatus: a.ExitStatus,
 		}
 		out.Hidden = !c.seesOutput(r, at, h, out.Command)
 		out.Error = c.commandError(out.Command, a.Error, out.Hidden)

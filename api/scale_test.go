@@ -27,13 +27,17 @@ func (s *site) addOrganizations(first, end int) {
 	}
 }
 
-// A request within an organization costs the same however many others there are. So does each request of a user who is not in them.
+// A request within an organization costs the same however many others there are. So does each request of a user who is
+// not in them.
 func TestEveryReadCostsAtMostLinearlyInOrganizations(t *testing.T) {
 	t.Parallel()
 	const few = 30
 	w := newTwoOrganizations(t)
 	creator := testCaller{role: "creator", headers: []string{"Authorization", basicAuth("admin", adminPassword)}}
-	rival := testCaller{role: "rival", headers: []string{"Authorization", basicAuth("r-organization-admin", callerPassword)}}
+	rival := testCaller{
+		role:    "rival",
+		headers: []string{"Authorization", basicAuth("r-organization-admin", callerPassword)},
+	}
 	measure := func(f func(name string, growth int, cost statetest.Cost)) {
 		for _, r := range spec.Routes() {
 			if !r.Built() || r.Method != spec.GET {
@@ -45,7 +49,8 @@ func TestEveryReadCostsAtMostLinearlyInOrganizations(t *testing.T) {
 			}
 			ask := func(p testCaller, growth int) {
 				cost := w.db.Measure(func() { w.askRoute(p, r, spec.Path(r.Pattern, values)) })
-				cost.Total -= cost.Reads["_log"] + cost.Reads["_log"+state.KeysSuffix] // the test's server looks for audit records in all logs
+				// The test's server looks for audit records in all logs.
+				cost.Total -= cost.Reads["_log"] + cost.Reads["_log"+state.KeysSuffix]
 				f(r.Pattern+" as "+p.role, growth, cost)
 			}
 			if strings.Contains(r.Pattern, "{org}") {

@@ -85,8 +85,8 @@ func (g grants) role(envID, hostID string) auth.Role {
 	return role
 }
 
-// scope returns the objects that the path names, and checks the rights that the endpoint needs. An object that the caller may not see is
-// answered like one that does not exist.
+// scope returns the objects that the path names, and checks the rights that the endpoint needs. An object that the
+// caller may not see is answered like one that does not exist.
 func (c *call) scope(r state.Reader) (at scope, err error) {
 	name, ok := c.params["org"]
 	if !ok {
@@ -119,7 +119,8 @@ func (c *call) scope(r state.Reader) (at scope, err error) {
 	return at, c.ownerScope(r, &at)
 }
 
-// checkVisible returns the same NotFound error for an object that does not exist and for one that the caller may not see.
+// checkVisible returns the same NotFound error for an object that does not exist and for one that the caller may not
+// see.
 func checkVisible(err error, role auth.Role, text string, names ...any) error {
 	if (err == nil && role.May(auth.SeeName)) || (err != nil && model.CodeOf(err) != model.NotFound) {
 		return err
@@ -175,7 +176,8 @@ func (c *call) hostScopeByID(r state.Reader, at *scope) (err error) {
 	return nil
 }
 
-// needed returns the action that the caller must be allowed. Changing settings of a platform or distribution is changing the object itself.
+// needed returns the action that the caller must be allowed. Changing settings of a platform or distribution is
+// changing the object itself.
 func (c *call) needed() auth.Action {
 	if c.endpoint.need == auth.Operate && (c.route.Level == "platform" || c.route.Level == "distribution") {
 		return auth.Design
@@ -191,13 +193,16 @@ func (c *call) checkOtherRights(at scope) error {
 			parentID = at.env.ID
 		}
 		if !at.grants.role(parentID, "").May(need) {
-			return model.Errorf(model.Forbidden, "your groups do not allow creating the copy there: ask an administrator of the organization")
+			return model.Errorf(model.Forbidden,
+				"your groups do not allow creating the copy there: ask an administrator of the organization")
 		}
 	}
 	if need := c.endpoint.hostNeed; need != 0 {
 		for host, env := range at.grants.hosts {
 			if env == at.env.ID && !at.grants.role(env, host).May(need) {
-				return model.Errorf(model.Forbidden, "your groups do not allow this for all hosts of environment %q: ask an administrator of the organization", at.env.Name)
+				return model.Errorf(model.Forbidden,
+					"your groups do not allow this for all hosts of environment %q: ask an administrator of the organization",
+					at.env.Name)
 			}
 		}
 	}

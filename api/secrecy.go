@@ -15,8 +15,9 @@ import (
 	"github.com/muster-hq/muster/fsm/state"
 )
 
-// checkSecrecy refuses a write that would later show its caller a secret: a link to settings that are hidden from the caller, or
-// a parameter that stops being secret while settings have its key. A caller who may see secrets gets a warning about the parameter.
+// checkSecrecy refuses a write that would later show its caller a secret: a link to settings that are hidden from the
+// caller, or a parameter that stops being secret while settings have its key. A caller who may see secrets gets a
+// warning about the parameter.
 func (c *call) checkSecrecy(tx *state.Tx, at scope) error {
 	if at.org == nil {
 		return nil
@@ -24,9 +25,11 @@ func (c *call) checkSecrecy(tx *state.Tx, at scope) error {
 	top := at.grants.role("", "")
 	if key := orchestrate.ExposedSetting(tx, at.org.ID); key != "" {
 		if !top.May(auth.ReadSecret) {
-			return model.Errorf(model.Forbidden, "%s would no longer be secret, and you may not see secrets: ask an administrator of the organization", key)
+			return model.Errorf(model.Forbidden,
+				"%s would no longer be secret, and you may not see secrets: ask an administrator of the organization", key)
 		}
-		c.addWarnings([]string{key + " stops being secret, like other settings with this key: delete them, or give them a schema with \"secret\": true"})
+		c.addWarnings([]string{key +
+			" stops being secret, like other settings with this key: delete them, or give them a schema with \"secret\": true"})
 	}
 	_, ofAll := at.grants.groups[at.org.ID]
 	if top == auth.Admin || c.endpoint.copies || (len(at.grants.groups) == 1 && ofAll) {
@@ -41,14 +44,15 @@ func (c *call) checkSecrecy(tx *state.Tx, at scope) error {
 			return err
 		}
 		if !there.May(auth.Read) || (at.role.May(auth.ReadSecret) && !there.May(auth.ReadSecret)) {
-			return model.Errorf(model.Forbidden, "setting %q: you may not read the target %s: link to a setting that you may read", l.New.Name, l.New.Link)
+			return model.Errorf(model.Forbidden,
+				"setting %q: you may not read the target %s: link to a setting that you may read", l.New.Name, l.New.Link)
 		}
 	}
 	return nil
 }
 
-// checkPowerWrites refuses a write that would send a secret which its caller may not see to a BMC of the caller's choice. Passwords
-// above the level of the address are left to orchestrate.PowerSettings.
+// checkPowerWrites refuses a write that would send a secret which its caller may not see to a BMC of the caller's
+// choice. Passwords above the level of the address are left to orchestrate.PowerSettings.
 func (c *call) checkPowerWrites(tx *state.Tx, at scope) error {
 	if at.org == nil || c.endpoint.copies || at.grants.mayEverywhere(auth.ReadSecret) {
 		return nil
@@ -56,12 +60,14 @@ func (c *call) checkPowerWrites(tx *state.Tx, at scope) error {
 	r := tx.Untracked()
 	for _, e := range state.Changed[model.SettingRow](tx) {
 		row := cmp.Or(e.New, e.Old)
-		same := e.Old != nil && e.New != nil && e.Old.Link == e.New.Link && e.Old.Property == e.New.Property && string(e.Old.Value) == string(e.New.Value)
+		same := e.Old != nil && e.New != nil && e.Old.Link == e.New.Link && e.Old.Property == e.New.Property &&
+			string(e.Old.Value) == string(e.New.Value)
 		if !strings.HasPrefix(row.Name, model.PowerPrefix) || same || (orchestrate.IsMovedLink(e) && !c.endpoint.setsLinks) {
 			continue
 		}
 		if e.New != nil && e.New.Kind() == model.SettingLink { // its target could be linked to any secret later
-			return model.Errorf(model.Forbidden, "%s: only users who may see all secrets of the organization may link this: give a value", row.Name)
+			return model.Errorf(model.Forbidden,
+				"%s: only users who may see all secrets of the organization may link this: give a value", row.Name)
 		}
 		if row.Name != model.PowerAddress {
 			continue
@@ -71,7 +77,8 @@ func (c *call) checkPowerWrites(tx *state.Tx, at scope) error {
 				continue
 			}
 			if password, ok := plan.ResolveKey(r, o, model.PowerPassword); ok && !at.sees(r, false)(password.Owner, true) {
-				return model.Errorf(model.Forbidden, "%s: that address gets %s, which you may not see: ask a member of the organization's group users",
+				return model.Errorf(model.Forbidden,
+					"%s: that address gets %s, which you may not see: ask a member of the organization's group users",
 					model.PowerAddress, model.PowerPassword)
 			}
 		}
@@ -119,7 +126,8 @@ func (at scope) checkHostLists(tx *state.Tx) error {
 		environments := fleet.ListedEnvironments(r, at.org.ID, row.Hosts)
 		if len(environments) == 0 || slices.ContainsFunc(environments, func(env *model.EnvironmentRow) bool {
 			return !at.grants.role(env.ID, "").May(auth.Read) ||
-				slices.ContainsFunc(state.List[model.HostRow](r, model.ObjectsOf(env.ID)), func(h *model.HostRow) bool { return !at.mayRead(h) })
+				slices.ContainsFunc(state.List[model.HostRow](r, model.ObjectsOf(env.ID)),
+					func(h *model.HostRow) bool { return !at.mayRead(h) })
 		}) {
 			return errHostListRights()
 		}
@@ -139,11 +147,12 @@ func (at scope) hideHostList(err error) error {
 }
 
 func errHostListRights() error {
-	return model.Errorf(model.Forbidden, "hosts: select with env:NAME an environment whose hosts you may all read, and beside it only by label.KEY:, role: and app:")
+	return model.Errorf(model.Forbidden, "hosts: select with env:NAME an environment whose hosts you may all read, "+
+		"and beside it only by label.KEY:, role: and app:")
 }
 
-// linkRole returns the caller's role at the target of a link. If the target does not exist, its parent counts, since it may be
-// created later.
+// linkRole returns the caller's role at the target of a link. If the target does not exist, its parent counts, since it
+// may be created later.
 func linkRole(r state.Reader, at scope, link string) (auth.Role, error) {
 	t, err := model.ParseLink(link)
 	if err != nil {
@@ -169,7 +178,8 @@ func linkRole(r state.Reader, at scope, link string) (auth.Role, error) {
 	return at.grants.role(envID, hostID), nil
 }
 
-// sees returns what the caller may see of settings. Everything that shows values, or strings in which some may be, asks it.
+// sees returns what the caller may see of settings. Everything that shows values, or strings in which some may be, asks
+// it.
 func (c *call) sees(r state.Reader, at scope) plan.See {
 	// A response without secrets has nothing to obfuscate; it would only lose the errors and outputs of tasks.
 	return at.sees(r, c.maskSecrets || (c.endpoint.secrets != noSecrets && c.flag("obfuscate", false)))
@@ -183,7 +193,8 @@ func (at scope) sees(r state.Reader, masked bool) plan.See {
 	}
 }
 
-// roleAt returns the caller's role at an owner of settings in the organization. What no longer exists counts as the organization's.
+// roleAt returns the caller's role at an owner of settings in the organization. What no longer exists counts as the
+// organization's.
 func (s scope) roleAt(r state.Reader, o model.Owner) auth.Role {
 	if s.org == nil || o.OrgID != s.org.ID {
 		return auth.NoRole
@@ -212,5 +223,6 @@ func (c *call) checkSeesMachine(r state.Reader, at scope) error {
 	if c.sees(r, at).Secrets(plan.HostSecrets(r, at.host.ID)) {
 		return nil
 	}
-	return model.Errorf(model.Forbidden, "files of this machine may contain secrets that you may not see: ask a member of the organization's group users")
+	return model.Errorf(model.Forbidden,
+		"files of this machine may contain secrets that you may not see: ask a member of the organization's group users")
 }

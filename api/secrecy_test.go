@@ -29,9 +29,12 @@ func TestSecretsStaySecret(t *testing.T) {
 		{"POST", "/organizations/acme/applications/", `{"name": "vault", "parameters": [
 			{"name": "Password", "key": "pw", "schema": {"type": "string", "secret": true}},
 			{"name": "Seed", "key": "seed", "value": "s3cret", "schema": {"type": "string", "secret": true}}]}`, 201, ""},
-		{"POST", web1 + "/applications/", `{"application": "vault", "settings": [{"key": "pw", "value": "s3cret"}]}`, 201, ""},
-		{"POST", inAcme + "/settings/", `{"key": "own", "value": "s3cret", "schema": {"type": "string", "secret": true}}`, 201, ""},
-		{"POST", "/organizations/acme/platforms/", `{"name": "cloud", "driver": {"className": "a.B"}, "settings": [{"key": "key", "value": "s3cret", "schema": {"secret": true}}]}`, 201, ""},
+		{"POST", web1 + "/applications/",
+			`{"application": "vault", "settings": [{"key": "pw", "value": "s3cret"}]}`, 201, ""},
+		{"POST", inAcme + "/settings/",
+			`{"key": "own", "value": "s3cret", "schema": {"type": "string", "secret": true}}`, 201, ""},
+		{"POST", "/organizations/acme/platforms/",
+			`{"name": "cloud", "driver": {"className": "a.B"}, "settings": [{"key": "key", "value": "s3cret", "schema": {"secret": true}}]}`, 201, ""},
 	})
 	for _, c := range []struct {
 		who, method, path, body string
@@ -41,26 +44,34 @@ func TestSecretsStaySecret(t *testing.T) {
 		{"otto", "PUT", inAcme + "/settings/own", `{"schema": {"secret": false}}`, 400},
 		{"otto", "PUT", inAcme + "/settings/own", `{"schema": null}`, 400},
 		{"otto", "PUT", inAcme + "/settings/own", `{"value": "********", "schema": {"secret": false}}`, 400},
-		{"otto", "PUT", inAcme + "/settings/?no_delete=true", `{"newOrUpdatedSettings": [{"key": "own", "value": "********", "schema": {"secret": false}}]}`, 400},
-		{"otto", "PUT", inAcme + "/settings/?no_delete=true", `{"newOrUpdatedSettings": [{"key": "own", "value": "********"}]}`, 200},
+		{"otto", "PUT", inAcme + "/settings/?no_delete=true",
+			`{"newOrUpdatedSettings": [{"key": "own", "value": "********", "schema": {"secret": false}}]}`, 400},
+		{"otto", "PUT", inAcme + "/settings/?no_delete=true",
+			`{"newOrUpdatedSettings": [{"key": "own", "value": "********"}]}`, 200},
 		{"arne", "PUT", "/organizations/acme/platforms/cloud/settings/key", `{"schema": {"secret": false}}`, 400},
 		{"otto", "PUT", ctx + "pw", `{"schema": {"type": "string"}}`, 200}, // secret because of its parameter
 		{"arne", "PUT", vault + "/parameters/Password", `{"schema": {"type": "string"}}`, 403},
 		{"arne", "PUT", vault + "/parameters/Password", `{"key": "another"}`, 403},
 		{"otto", "DELETE", vault + "/parameters/Password", "", 403},
 		{"arne", "DELETE", vault + "/parameters/Password?dry_run=true", "", 403},
-		{"arne", "PUT", vault + "/parameters/Password", `{"schema": {"type": "string", "secret": true, "pattern": "^x"}}`, 200},
-		{"otto", "PUT", ctx + "pw", `{"schema": {"pattern": "^x"}}`, 200}, // no error, since that would reveal something about the secret
+		{"arne", "PUT", vault + "/parameters/Password",
+			`{"schema": {"type": "string", "secret": true, "pattern": "^x"}}`, 200},
+		// No error, since that would reveal something about the secret.
+		{"otto", "PUT", ctx + "pw", `{"schema": {"pattern": "^x"}}`, 200},
 		{"otto", "PUT", inAcme + "/settings/own", `{"schema": {"secret": true, "pattern": "^x"}}`, 200},
 		{"arne", "PUT", vault + "/parameters/Seed", `{"schema": {"type": "string", "secret": true, "pattern": "^x"}}`, 400},
 		{"arne", "PUT", vault + "/parameters/Seed", `{"schema": {"type": "string", "secret": true, "pattern": "^s"}}`, 400},
-		{"arne", "PUT", vault + "/parameters/Seed?dry_run=true", `{"value": "s3cret", "schema": {"type": "string"}}`, 200}, // accepted like any value
+		// accepted like any value
+		{"arne", "PUT", vault + "/parameters/Seed?dry_run=true", `{"value": "s3cret", "schema": {"type": "string"}}`, 200},
 	} {
 		if a := s.act(c.who, c.method, c.path, c.body); a.status != c.status || strings.Contains(a.body, "s3cret") {
 			t.Errorf("%s: %s %s %s: %d %s, expected %d", c.who, c.method, c.path, c.body, a.status, a.body, c.status)
 		}
 	}
-	for _, path := range []string{inAcme + "/settings/", inAcme + "/tree/settings/", web1 + "/applications/", ctx, vault, "/organizations/acme/platforms/cloud/settings/"} {
+	for _, path := range []string{
+		inAcme + "/settings/", inAcme + "/tree/settings/", web1 + "/applications/", ctx, vault,
+		"/organizations/acme/platforms/cloud/settings/",
+	} {
 		if a := s.act("otto", "GET", path, ""); a.status != 200 || strings.Contains(a.body, "s3cret") {
 			t.Errorf("%s: %d %s", path, a.status, a.body)
 		}
@@ -82,11 +93,13 @@ func TestEnvironmentIsolation(t *testing.T) {
 	s := newSite(t).seed()
 	s.play([]exchange{
 		{"POST", inAcme + "/environments/", `{"name": "Prod"}`, 201, ""},
-		{"POST", inAcme + "/environments/Prod/hosts/", `{"name": "db1", "settings": [{"key": "pw", "value": "s3cret", "schema": {"secret": true}}]}`, 201, ""},
+		{"POST", inAcme + "/environments/Prod/hosts/",
+			`{"name": "db1", "settings": [{"key": "pw", "value": "s3cret", "schema": {"secret": true}}]}`, 201, ""},
 		{"POST", inAcme + "/environments/Prod/settings/", `{"key": "plain", "value": "s3cret"}`, 201, ""},
 		{"POST", inAcme + "/settings/", `{"key": "above", "value": "s3cret"}`, 201, ""},
 		{"POST", web1 + "/applications/", `{"application": "web"}`, 201, ""},
-		{"POST", web1 + "/settings/", `{"key": "was", "link": "organizations/acme/environments/Prod/settings/other"}`, 201, ""},
+		{"POST", web1 + "/settings/",
+			`{"key": "was", "link": "organizations/acme/environments/Prod/settings/other"}`, 201, ""},
 	})
 	s.user("dora", "users", "acme/Dev")
 	s.user("mix", "users", "acme")
@@ -133,24 +146,33 @@ func TestEnvironmentIsolation(t *testing.T) {
 	if a := s.act("dora", "PUT", settings+"was", `{"value": "another default"}`); a.status != 200 {
 		t.Errorf("a link that was there stays: %d %s", a.status, a.body)
 	}
-	if a := s.act("dora", "POST", web1+"/_preview", `{"template": "<${above}>"}`); a.status != 200 || a.body != "<********>" {
+	if a := s.act("dora", "POST", web1+"/_preview", `{"template": "<${above}>"}`); a.status != 200 ||
+		a.body != "<********>" {
 		t.Errorf("a preview of what stands above: %d %s", a.status, a.body)
 	}
-	if a := s.act("dora", "GET", web1+"/applications/web/origin-settings/above", ""); a.status != 200 || strings.Contains(a.body, "s3cret") {
+	if a := s.act("dora", "GET", web1+"/applications/web/origin-settings/above", ""); a.status != 200 ||
+		strings.Contains(a.body, "s3cret") {
 		t.Errorf("the origin of what stands above: %d %s", a.status, a.body)
 	}
 	if a := s.act("mix", "POST", web1+"/_preview", `{"template": "<${above}>"}`); a.body != "<s3cret>" {
 		t.Errorf("who reads the organization: %d %s", a.status, a.body)
 	}
-	s.play([]exchange{{"POST", inAcme + "/applications/", `{"name": "shows", "files": [{"name": "f", "path": "/f"}]}`, 201, ""}})
-	file := client.Op{Name: "files.content.set", Level: "application", Params: map[string]string{"org": "acme", "app": "shows", "file": "f"}}
+	s.play([]exchange{{
+		"POST", inAcme + "/applications/", `{"name": "shows", "files": [{"name": "f", "path": "/f"}]}`, 201, "",
+	}})
+	file := client.Op{
+		Name:   "files.content.set",
+		Level:  "application",
+		Params: map[string]string{"org": "acme", "app": "shows", "file": "f"},
+	}
 	if err := s.admin.Upload(t.Context(), file, "f", []byte("above is <${above}>\n")); err != nil {
 		t.Fatal(err)
 	}
 	for who, want := range map[string]string{"dora": "********", "uwe": "s3cret"} {
 		a := s.act(who, "POST", web1+"/applications/?dry_run=true", `{"application": "shows"}`)
 		var p model.Plan
-		if err := json.Unmarshal([]byte(a.body), &p); err != nil || a.status != 200 || !strings.Contains(diffs(p), "+above is <"+want+">") {
+		if err := json.Unmarshal([]byte(a.body), &p); err != nil || a.status != 200 ||
+			!strings.Contains(diffs(p), "+above is <"+want+">") {
 			t.Errorf("%s tries an installation: %d %s", who, a.status, a.body)
 		}
 	}
@@ -165,8 +187,10 @@ func TestSecretsAreSentOnlyToTheirServer(t *testing.T) {
 	s.user("uwe", "users", "acme")
 	const hook, git = inAcme + "/webhooks/h", inAcme + "/applications/web/gits/g"
 	s.play([]exchange{
-		{"POST", inAcme + "/webhooks/", `{"name": "h", "serverName": "hooks.example.org", "path": "/", "token": "s3cret", "headers": [{"name": "A", "value": "s3cret", "secret": true}]}`, 201, ""},
-		{"POST", inAcme + "/applications/web/gits/", `{"name": "g", "endpoint": "https://git.example.org/x.git", "branch": "main", "token": "s3cret"}`, 201, ""},
+		{"POST", inAcme + "/webhooks/",
+			`{"name": "h", "serverName": "hooks.example.org", "path": "/", "token": "s3cret", "headers": [{"name": "A", "value": "s3cret", "secret": true}]}`, 201, ""},
+		{"POST", inAcme + "/applications/web/gits/",
+			`{"name": "g", "endpoint": "https://git.example.org/x.git", "branch": "main", "token": "s3cret"}`, 201, ""},
 	})
 	for _, c := range []struct {
 		path, body string
@@ -180,7 +204,8 @@ func TestSecretsAreSentOnlyToTheirServer(t *testing.T) {
 		{hook, `{"serverName": "evil.example.org", "token": "mine"}`, 403},
 		{hook, `{"serverName": "evil.example.org", "token": "mine", "headers": [{"name": "A", "value": "********", "secret": true}]}`, 403},
 		{hook, `{"path": "/other"}`, 403},
-		{hook, `{"headers": [{"name": "A", "value": "s3cret", "secret": true}]}`, 403}, // a right guess is refused like a wrong one
+		// A right guess is refused like a wrong one.
+		{hook, `{"headers": [{"name": "A", "value": "s3cret", "secret": true}]}`, 403},
 		{hook, `{"description": "same request", "headers": [{"name": "A", "value": "********", "secret": true}]}`, 200},
 		{git, `{"endpoint": "https://evil.example.org/x.git"}`, 403},
 		{git, `{"branch": "other"}`, 200},
@@ -192,7 +217,8 @@ func TestSecretsAreSentOnlyToTheirServer(t *testing.T) {
 		}
 	}
 	s.play([]exchange{{"PUT", hook, `{"token": "s3cret"}`, 200, ""}})
-	if a := s.act("uwe", "PUT", hook, `{"serverName": "new.example.org"}`); a.status != 200 || !strings.Contains(a.body, "s3cret") {
+	if a := s.act("uwe", "PUT", hook, `{"serverName": "new.example.org"}`); a.status != 200 ||
+		!strings.Contains(a.body, "s3cret") {
 		t.Errorf("who sees them moves the webhook: %d %s", a.status, a.body)
 	}
 }
@@ -238,7 +264,8 @@ func TestWriteThatMakesSecretsPlainWarns(t *testing.T) {
 	s := newSite(t).seed()
 	const vault = "/organizations/acme/applications/vault"
 	s.play([]exchange{
-		{"POST", "/organizations/acme/applications/", `{"name": "vault", "parameters": [{"name": "P", "key": "pw", "schema": {"secret": true}}]}`, 201, ""},
+		{"POST", "/organizations/acme/applications/",
+			`{"name": "vault", "parameters": [{"name": "P", "key": "pw", "schema": {"secret": true}}]}`, 201, ""},
 		{"POST", inAcme + "/settings/", `{"key": "pw", "value": "s3cret"}`, 201, ""},
 	})
 	for _, c := range []struct {
@@ -250,7 +277,8 @@ func TestWriteThatMakesSecretsPlainWarns(t *testing.T) {
 		{"DELETE", vault, "", true},
 	} {
 		a := s.raw(c.method, c.path, c.body)
-		if got := a.header.Get(spec.HeaderWarning); a.status >= 300 || strings.Contains(got, "settings/pw stops being secret") != c.warns {
+		if got := a.header.Get(spec.HeaderWarning); a.status >= 300 ||
+			strings.Contains(got, "settings/pw stops being secret") != c.warns {
 			t.Errorf("%s %s: %d, warning %q", c.method, c.path, a.status, got)
 		}
 	}

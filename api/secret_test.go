@@ -49,14 +49,17 @@ func TestSecretDefaults(t *testing.T) {
 		{"name": "Password", "key": "pw", "value": "s3cret", "schema": {"secret": true}}, {"name": "Port", "key": "port", "value": 80}]}`); a.status != 201 {
 		t.Fatalf("%d %s", a.status, a.body)
 	}
-	for _, path := range []string{app, "/organizations/acme/applications/", app + "/parameters/", app + "/parameters/Password"} {
+	for _, path := range []string{
+		app, "/organizations/acme/applications/", app + "/parameters/", app + "/parameters/Password",
+	} {
 		for _, who := range []string{"rita", "arne"} {
 			a := s.raw("GET", path, "", "Authorization", basicAuth(who, who+"-password"))
 			if a.status != 200 || strings.Contains(a.body, "s3cret") || !strings.Contains(a.body, `"Password"`) {
 				t.Errorf("%s got %d %s of %s", who, a.status, a.body, path)
 			}
 		}
-		if a := s.raw("GET", path, "", "Authorization", basicAuth("uwe", "uwe-password")); a.status != 200 || !strings.Contains(a.body, "s3cret") {
+		if a := s.raw("GET", path, "", "Authorization", basicAuth("uwe", "uwe-password")); a.status != 200 ||
+			!strings.Contains(a.body, "s3cret") {
 			t.Errorf("who may see secrets got %d %s of %s", a.status, a.body, path)
 		}
 	}
@@ -64,7 +67,9 @@ func TestSecretDefaults(t *testing.T) {
 		return s.raw(method, path, body, "Authorization", basicAuth("arne", "arne-password"))
 	}
 	shown := arne("GET", app+"/parameters/Password", "").body
-	if a := arne("PUT", app+"/parameters/Password", strings.Replace(shown, `"name"`, `"description":"of the vault","name"`, 1)); a.status != 200 || strings.Contains(a.body, "s3cret") {
+	if a := arne("PUT", app+"/parameters/Password",
+		strings.Replace(shown, `"name"`, `"description":"of the vault","name"`, 1)); a.status != 200 ||
+		strings.Contains(a.body, "s3cret") {
 		t.Errorf("what was shown is sent back: %d %s", a.status, a.body)
 	}
 	if a := arne("PUT", app+"/parameters/Password", `{"schema": {"secret": false}}`); a.status != 400 {
@@ -75,10 +80,12 @@ func TestSecretDefaults(t *testing.T) {
 			t.Errorf("%d %s", a.status, a.body)
 		}
 	}
-	if a := s.raw("GET", app+"/parameters/Password", "", "Authorization", basicAuth("uwe", "uwe-password")); !strings.Contains(a.body, "s3cret") || !strings.Contains(a.body, "of the vault") {
+	if a := s.raw("GET", app+"/parameters/Password", "", "Authorization",
+		basicAuth("uwe", "uwe-password")); !strings.Contains(a.body, "s3cret") || !strings.Contains(a.body, "of the vault") {
 		t.Errorf("after all that: %s", a.body)
 	}
-	if a := arne("PUT", app+"/parameters/Password", `{"schema": {}, "value": "open"}`); a.status != 200 || !strings.Contains(a.body, "open") {
+	if a := arne("PUT", app+"/parameters/Password", `{"schema": {}, "value": "open"}`); a.status != 200 ||
+		!strings.Contains(a.body, "open") {
 		t.Errorf("another value: %d %s", a.status, a.body)
 	}
 }

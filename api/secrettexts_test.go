@@ -27,8 +27,8 @@ func (s *site) upload(who, path, content string) answer {
 	return a
 }
 
-// carryOut ends all open changes as an agent does: programs print a string, and what follows a failure is skipped. With fail, the first program
-// fails.
+// carryOut ends all open changes as an agent does: programs print a string, and what follows a failure is skipped. With
+// fail, the first program fails.
 func (s *site) carryOut(printed string, fail bool) {
 	s.t.Helper()
 	s.update(func(tx *state.Tx) error {
@@ -70,11 +70,17 @@ func (s *site) carryOut(printed string, fail bool) {
 
 const secretText = `"schema": {"type": "string", "secret": true}`
 
-// A program can print any file of its machine, so its output is shown only to those who may see the secrets in these files.
+// A program can print any file of its machine, so its output is shown only to those who may see the secrets in these
+// files.
 func TestOutputOfProgramsIsHiddenFromWhoSeesNoSecrets(t *testing.T) {
 	t.Parallel()
 	s := newSite(t).seed()
-	for who, group := range map[string]string{"rita": "readonly", "arne": "architects", "otto": "auditors", "uwe": "users"} {
+	for who, group := range map[string]string{
+		"rita": "readonly",
+		"arne": "architects",
+		"otto": "auditors",
+		"uwe":  "users",
+	} {
 		s.user(who, group, "acme")
 	}
 	s.user("hana", "users", "acme/Dev/web1")
@@ -93,12 +99,19 @@ func TestOutputOfProgramsIsHiddenFromWhoSeesNoSecrets(t *testing.T) {
 	s.upload("uwe", inAcme+"/applications/db/files/conf", "password=${dbpass}\n")
 	s.play([]exchange{{"POST", web1 + "/applications/", `{"application": "db"}`, 201, ""}})
 	s.carryOut("+ cat /etc/db.conf", true)
-	s.play([]exchange{{"DELETE", web1 + "/applications/db", "", 204, ""}, {"DELETE", web1 + "/applications/other", "", 204, ""}}) // its backup may be there still
+	// Its backup may be there still.
+	s.play([]exchange{
+		{"DELETE", web1 + "/applications/db", "", 204, ""},
+		{"DELETE", web1 + "/applications/other", "", 204, ""},
+	})
 	s.carryOut("+ cat /etc/db.conf", false)
 	for who, sees := range map[string]bool{"rita": false, "arne": false, "otto": false, "hana": false, "uwe": true} {
-		for _, path := range []string{web1 + "/changes/1", web1 + "/changes/2", web1 + "/changes/3", web1 + "/changes/?show_processed=true"} {
+		for _, path := range []string{
+			web1 + "/changes/1", web1 + "/changes/2", web1 + "/changes/3", web1 + "/changes/?show_processed=true",
+		} {
 			a := s.act(who, "GET", path, "")
-			if a.status != 200 || strings.Contains(a.body, "cat /etc") != sees || strings.Contains(a.body, "the output is hidden because it may contain secrets") == sees {
+			if a.status != 200 || strings.Contains(a.body, "cat /etc") != sees ||
+				strings.Contains(a.body, "the output is hidden because it may contain secrets") == sees {
 				t.Errorf("%s reads %s: %d %s", who, path, a.status, a.body)
 			}
 		}
@@ -122,7 +135,8 @@ func transcript(t *testing.T, secret string) []string {
 	})
 	s.carryOut("", false)
 	var out []string
-	ids := regexp.MustCompile(`[0-9A-F]{32}|"dryRun":true,"id":"\w+"|("rollout":"|"id":"|rollouts/)[0-9a-f]{12}\b|"request(Id)?":"[^"]*"|[0-9-]{10}T[0-9:.]+Z?|"created":"[^"]*"`)
+	ids := regexp.MustCompile(
+		`[0-9A-F]{32}|"dryRun":true,"id":"\w+"|("rollout":"|"id":"|rollouts/)[0-9a-f]{12}\b|"request(Id)?":"[^"]*"|[0-9-]{10}T[0-9:.]+Z?|"created":"[^"]*"`)
 	note := func(who, method, path, body string) {
 		a := s.act(who, method, path, body)
 		out = append(out, ids.ReplaceAllString(fmt.Sprintf("%s %s %s: %d %s", who, method, path, a.status, a.body), "ID"))
@@ -131,14 +145,17 @@ func transcript(t *testing.T, secret string) []string {
 		for i, text := range templates {
 			path := fmt.Sprintf("%s/applications/%s/files/f%d", inAcme, app, i)
 			body, kind := form("file", text)
-			dry := s.raw("POST", path+"/content?dry_run=true", body, "Content-Type", kind, "Authorization", basicAuth("arne", "arne-password"))
+			dry := s.raw("POST", path+"/content?dry_run=true", body, "Content-Type", kind,
+				"Authorization", basicAuth("arne", "arne-password"))
 			out = append(out, fmt.Sprintf("dry run of %q: %d %s", text, dry.status, ids.ReplaceAllString(dry.body, "ID")))
 			wrote := s.upload("arne", path, text)
 			note("arne", "GET", web1+"/changes/", "")
 			s.carryOut("", false)
 			note("arne", "GET", "/organizations/acme/rollouts/"+wrote.header.Get("X-Muster-Rollout"), "")
 		}
-		for _, path := range []string{"/changes/?show_processed=true", "", "/sync", "/compliance/", "/applications/" + app, "/instance/"} {
+		for _, path := range []string{
+			"/changes/?show_processed=true", "", "/sync", "/compliance/", "/applications/" + app, "/instance/",
+		} {
 			note("arne", "GET", web1+path, "")
 		}
 		note("arne", "GET", inAcme+"/notification/", "")
@@ -162,28 +179,38 @@ func transcript(t *testing.T, secret string) []string {
 		`<#attempt><#if (.data_model["db"+"pass"])?starts_with("a")>${x}</#if>${y}<#recover>${z}</#attempt>`,
 		`<#assign p = "dbpass"?eval><#if p?contains("l")><#stop "l"></#if><#stop "no l">`)
 	// In a change of several files, the one that fails depends on the secret.
-	s.play([]exchange{{"POST", inAcme + "/applications/", `{"name": "many", "files": [` + strings.ReplaceAll(strings.Join(files, ","), "/f", "/many") + `]}`, 201, ""}})
+	s.play([]exchange{{
+		"POST", inAcme + "/applications/",
+		`{"name": "many", "files": [` + strings.ReplaceAll(strings.Join(files, ","), "/f", "/many") + `]}`, 201, "",
+	}})
 	for i, c := range "zaybxc" {
-		s.upload("arne", fmt.Sprintf("%s/applications/many/files/f%d", inAcme, i), fmt.Sprintf(`<#if dbpass[0] == "%c"><#stop "x"></#if>`, c))
+		s.upload("arne", fmt.Sprintf("%s/applications/many/files/f%d", inAcme, i),
+			fmt.Sprintf(`<#if dbpass[0] == "%c"><#stop "x"></#if>`, c))
 	}
 	s.play([]exchange{{"POST", web1 + "/applications/", `{"application": "many"}`, 201, ""}})
 	note("arne", "GET", web1+"/changes/", "")
 	s.carryOut("", false)
 	note("arne", "GET", web1+"/changes/?show_processed=true", "")
 	note("arne", "GET", inAcme+"/notification/", "")
-	for _, template := range []string{`${dbpass[0]}`, `<#if dbpass[0]=="a">${x}<#else>${y}</#if>`, `${alias?length}`, `<#stop dbpass>`} {
-		note("arne", "POST", web1+"/_preview", string(model.ToJSON(map[string]string{"template": template, "application": "spy"})))
+	for _, template := range []string{
+		`${dbpass[0]}`, `<#if dbpass[0]=="a">${x}<#else>${y}</#if>`, `${alias?length}`, `<#stop dbpass>`,
+	} {
+		note("arne", "POST", web1+"/_preview",
+			string(model.ToJSON(map[string]string{"template": template, "application": "spy"})))
 	}
-	for _, path := range []string{inAcme + "/settings/dbpass", web1 + "/settings/dbpass/explain", web1 + "/settings/alias/explain", web1 + "/applications/spy/origin-settings/alias",
-		web1 + "/applications/spy/files/f0", inAcme + "/tree/settings/", inAcme + "/settings/dbpass/impact"} {
+	for _, path := range []string{
+		inAcme + "/settings/dbpass", web1 + "/settings/dbpass/explain", web1 + "/settings/alias/explain",
+		web1 + "/applications/spy/origin-settings/alias",
+		web1 + "/applications/spy/files/f0", inAcme + "/tree/settings/", inAcme + "/settings/dbpass/impact",
+	} {
 		note("arne", "GET", path, "")
 		note("otto", "GET", path, "")
 	}
 	return out
 }
 
-// All that an architect reads is the same with two secrets, whatever the templates do with them: no text, no error, no list of changed files
-// and no diff depends on one.
+// All that an architect reads is the same with two secrets, whatever the templates do with them: no text, no error, no
+// list of changed files and no diff depends on one.
 func TestTemplatesTellTheirAuthorNothingOfASecret(t *testing.T) {
 	t.Parallel()
 	one := transcript(t, "alpha-secret")
@@ -197,7 +224,8 @@ func TestTemplatesTellTheirAuthorNothingOfASecret(t *testing.T) {
 			for at < min(len(one[i]), len(other[i])) && one[i][at] == other[i][at] {
 				at++
 			}
-			t.Errorf("%.120s...\nthe answers differ: %.300s\nand: %.300s", one[i], one[i][max(at-60, 0):], other[i][max(at-60, 0):])
+			t.Errorf("%.120s...\nthe answers differ: %.300s\nand: %.300s",
+				one[i], one[i][max(at-60, 0):], other[i][max(at-60, 0):])
 		}
 		if strings.Contains(one[i], "alpha-secret") {
 			t.Errorf("the secret is shown: %s", one[i])
@@ -227,7 +255,8 @@ func TestSecretOfTheOrganizationIsHiddenFromUsersOfOneHost(t *testing.T) {
 	if a := s.act("hana", "GET", web1+"/instance/files?path=/etc/db.conf", ""); a.status != 200 {
 		t.Errorf("a file of a machine that got no secret: %d %s", a.status, a.body)
 	}
-	if a := s.act("hana", "POST", web1+"/applications/?dry_run=true", `{"application": "db"}`); a.status != 200 || strings.Contains(a.body, "s3cret") {
+	if a := s.act("hana", "POST", web1+"/applications/?dry_run=true", `{"application": "db"}`); a.status != 200 ||
+		strings.Contains(a.body, "s3cret") {
 		t.Errorf("a dry run of the installation: %d %s", a.status, a.body)
 	}
 	if a := s.act("hana", "POST", web1+"/applications/", `{"application": "db"}`); a.status != 201 {
@@ -254,7 +283,8 @@ func TestSecretOfTheOrganizationIsHiddenFromUsersOfOneHost(t *testing.T) {
 		{"PUT", web1 + "/machine/_reenroll", "", 403, 200},
 	} {
 		for who, want := range map[string]int{"hana": c.hana, "emil": c.hana, "uwe": c.uwe} {
-			if a := s.act(who, c.method, c.path, c.body); a.status != want || (who != "uwe" && strings.Contains(a.body, "s3cret")) {
+			if a := s.act(who, c.method, c.path, c.body); a.status != want ||
+				(who != "uwe" && strings.Contains(a.body, "s3cret")) {
 				t.Errorf("%s: %s %s: %d %s, want %d", who, c.method, c.path, a.status, a.body, want)
 			}
 		}
@@ -304,18 +334,25 @@ func TestDigestsOfFilesWithSecretsAreMasked(t *testing.T) {
 	for who, sees := range map[string]bool{"rita": false, "uwe": true} {
 		for _, path := range []string{"/compliance/", "/compliance/applications/web/files/site.conf"} {
 			a := s.act(who, "GET", web1+path, "")
-			if a.status != 200 || strings.Contains(a.body, "feed") != sees || strings.Contains(a.body, "beef") != sees || !strings.Contains(a.body, `"content"`) {
+			if a.status != 200 || strings.Contains(a.body, "feed") != sees || strings.Contains(a.body, "beef") != sees ||
+				!strings.Contains(a.body, `"content"`) {
 				t.Errorf("%s reads %s: %d %s", who, path, a.status, a.body)
 			}
 		}
 	}
 }
 
-// Fields that a schema marks as secret are masked wherever the value is shown, and a value that is sent back with masks keeps them.
+// Fields that a schema marks as secret are masked wherever the value is shown, and a value that is sent back with masks
+// keeps them.
 func TestSecretFieldsInsideAValueAreMasked(t *testing.T) {
 	t.Parallel()
 	s := newSite(t).seed()
-	for who, group := range map[string]string{"rita": "readonly", "arne": "architects", "otto": "auditors", "uwe": "users"} {
+	for who, group := range map[string]string{
+		"rita": "readonly",
+		"arne": "architects",
+		"otto": "auditors",
+		"uwe":  "users",
+	} {
 		s.user(who, group, "acme")
 	}
 	const schema = `{"type": "array", "items": {"type": "object", "properties": {"name": {"type": "string"}, "pin": {"type": "string", "secret": true}, "more": {"type": "object", "additionalProperties": {"password": true}}}}}`
@@ -324,14 +361,20 @@ func TestSecretFieldsInsideAValueAreMasked(t *testing.T) {
 	s.play([]exchange{
 		{"POST", inAcme + "/applications/", `{"name": "vault", "files": [{"name": "f", "path": "/f"}],
 			"parameters": [{"name": "Accounts", "key": "accounts", "value": ` + accounts + `, "schema": ` + schema + `}]}`, 201, ""},
-		{"POST", inAcme + "/applications/", `{"name": "aaa", "parameters": [{"name": "Accounts", "key": "accounts", "schema": {"type": "array"}}]}`, 201, ""},
+		{"POST", inAcme + "/applications/",
+			`{"name": "aaa", "parameters": [{"name": "Accounts", "key": "accounts", "schema": {"type": "array"}}]}`, 201, ""},
 		{"POST", inAcme + "/settings/", `{"key": "accounts", "value": ` + accounts + `}`, 201, ""},
-		{"POST", inAcme + "/settings/", `{"key": "own", "value": {"user": "bob", "pin": "s3cret"}, "schema": {"type": "object", "properties": {"pin": {"secret": true}}}}`, 201, ""},
+		{"POST", inAcme + "/settings/",
+			`{"key": "own", "value": {"user": "bob", "pin": "s3cret"}, "schema": {"type": "object", "properties": {"pin": {"secret": true}}}}`, 201, ""},
 		{"POST", web1 + "/applications/", `{"application": "vault"}`, 201, ""},
 	})
 	for _, who := range []string{"rita", "arne", "otto", "uwe"} {
-		for _, path := range []string{inAcme + "/settings/", inAcme + "/settings/accounts", inAcme + "/settings/own", inAcme + "/tree/settings/", inAcme, vault, vault + "/parameters/",
-			vault + "/parameters/Accounts", web1 + "/applications/vault/settings/accounts/explain", web1 + "/applications/vault/origin-settings/accounts", inAcme + "/audit/"} {
+		for _, path := range []string{
+			inAcme + "/settings/", inAcme + "/settings/accounts", inAcme + "/settings/own",
+			inAcme + "/tree/settings/", inAcme, vault, vault + "/parameters/",
+			vault + "/parameters/Accounts", web1 + "/applications/vault/settings/accounts/explain",
+			web1 + "/applications/vault/origin-settings/accounts", inAcme + "/audit/",
+		} {
 			for _, flags := range []string{"", "?obfuscate=true"} {
 				a := s.act(who, "GET", path+flags, "")
 				hidden := who != "uwe" || flags != "" || strings.HasSuffix(path, "/audit/")
@@ -344,7 +387,8 @@ func TestSecretFieldsInsideAValueAreMasked(t *testing.T) {
 			}
 		}
 	}
-	if a := s.act("rita", "POST", web1+"/_preview", `{"template": "<#list accounts as a>${a.name}=${a.pin} </#list>"}`); a.body != "bob=******** eve=******** " {
+	if a := s.act("rita", "POST", web1+"/_preview",
+		`{"template": "<#list accounts as a>${a.name}=${a.pin} </#list>"}`); a.body != "bob=******** eve=******** " {
 		t.Errorf("a preview: %d %s", a.status, a.body)
 	}
 	for _, c := range []struct {
@@ -353,9 +397,12 @@ func TestSecretFieldsInsideAValueAreMasked(t *testing.T) {
 	}{
 		{"otto", "PUT", inAcme + "/settings/own", `{"value": {"user": "ann", "pin": "********"}}`, 200},
 		{"otto", "PUT", inAcme + "/settings/own", `{"schema": {"type": "object"}}`, 400},
-		{"otto", "PUT", inAcme + "/settings/own", `{"value": {"user": "ann", "pin": "********"}, "schema": {"type": "object"}}`, 400},
-		{"otto", "PUT", inAcme + "/settings/accounts", `{"value": [{"name": "eve", "pin": "********", "more": {"x": "********"}}, {"name": "new", "pin": "n3w"}]}`, 200},
-		{"otto", "PUT", inAcme + "/settings/accounts", `{"value": [{"name": "a"}, {"name": "b"}, {"name": "c", "pin": "********"}]}`, 400},
+		{"otto", "PUT", inAcme + "/settings/own",
+			`{"value": {"user": "ann", "pin": "********"}, "schema": {"type": "object"}}`, 400},
+		{"otto", "PUT", inAcme + "/settings/accounts",
+			`{"value": [{"name": "eve", "pin": "********", "more": {"x": "********"}}, {"name": "new", "pin": "n3w"}]}`, 200},
+		{"otto", "PUT", inAcme + "/settings/accounts",
+			`{"value": [{"name": "a"}, {"name": "b"}, {"name": "c", "pin": "********"}]}`, 400},
 		{"arne", "PUT", vault + "/parameters/Accounts", `{"schema": {"type": "array"}}`, 400},
 		{"arne", "PUT", vault + "/parameters/Accounts", `{"value": [], "schema": {"type": "array"}}`, 403},
 		{"arne", "PUT", vault + "/parameters/Accounts", `{"description": "d"}`, 200},
@@ -366,7 +413,8 @@ func TestSecretFieldsInsideAValueAreMasked(t *testing.T) {
 	}
 	s.play([]exchange{
 		{"GET", inAcme + "/settings/own", "", 200, `"value":{"pin":"s3cret","user":"ann"}`},
-		{"GET", inAcme + "/settings/accounts", "", 200, `"value":[{"more":{"x":"s3cret3"},"name":"eve","pin":"s3cret2"},{"name":"new","pin":"n3w"}]`},
+		{"GET", inAcme + "/settings/accounts", "", 200,
+			`"value":[{"more":{"x":"s3cret3"},"name":"eve","pin":"s3cret2"},{"name":"new","pin":"n3w"}]`},
 		{"GET", vault + "/parameters/Accounts", "", 200, "s3cret1"},
 	})
 }
@@ -391,5 +439,6 @@ func (s *site) hostID(r state.Reader) string {
 
 // putDrift records a compliance error of the file site.conf.
 func putDrift(tx *state.Tx, hostID, expected, observed string) error {
-	return agents.PutCompliance(tx, hostID, model.Origin{Application: "web", Type: "files", Name: "site.conf"}, json.RawMessage(expected), json.RawMessage(observed))
+	return agents.PutCompliance(tx, hostID, model.Origin{Application: "web", Type: "files", Name: "site.conf"},
+		json.RawMessage(expected), json.RawMessage(observed))
 }

@@ -10,8 +10,8 @@ import (
 	"github.com/muster-hq/muster/fsm/state"
 )
 
-// selectHosts returns the hosts that a selector matches among those that the caller may read, by name. An empty selector matches all. In a
-// transaction, it reads the state before it and causes no conflicts.
+// selectHosts returns the hosts that a selector matches among those that the caller may read, by name. An empty
+// selector matches all. In a transaction, it reads the state before it and causes no conflicts.
 func (c *call) selectHosts(r state.Reader, at scope, text string) (*fleet.Selection, error) {
 	selection, err := c.fleet(r, at).Select(text, c.fleetAccess(r, at))
 	if err == nil {
@@ -30,7 +30,8 @@ func inParentheses(warnings []string) string {
 
 func (c *call) fleet(r state.Reader, at scope) *fleet.Fleet { return c.srv.cfg.Fleet.Get(r, at.org.ID) }
 
-// fleetAccess returns what the caller may see of hosts. A query that looks into documents with secrets counts as reading secrets.
+// fleetAccess returns what the caller may see of hosts. A query that looks into documents with secrets counts as
+// reading secrets.
 func (c *call) fleetAccess(r state.Reader, at scope) fleet.Access {
 	masked := c.maskSecrets || c.flag("obfuscate", false)
 	access := at.fleetAccess(state.Committed(r), c.sees(state.Committed(r), at))

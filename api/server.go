@@ -1,5 +1,6 @@
-// Package api is Muster's REST API. It has one wrapper around every handler, one mapping of errors to responses, and the route
-// table of api/spec. It reaches the cluster and the message bus through the small interfaces below. See DESIGN.md.
+// Package api is Muster's REST API. It has one wrapper around every handler, one mapping of errors to responses, and
+// the route table of api/spec. It reaches the cluster and the message bus through the small interfaces below. See
+// DESIGN.md.
 package api
 
 import (
@@ -53,13 +54,16 @@ type Cluster interface {
 	Transfer(ctx context.Context, to string) error
 	// RotateClusterKey replaces the cluster key, and waits until all data keys are encrypted with it.
 	RotateClusterKey(ctx context.Context) error
-	// RotateCA replaces both certificate authorities, the cluster key and the gossip key, and waits until all members use them.
+	// RotateCA replaces both certificate authorities, the cluster key and the gossip key, and waits until all members use
+	// them.
 	RotateCA(ctx context.Context) error
 	// RotateGossipKey replaces the gossip key, and waits until all members use it.
 	RotateGossipKey(ctx context.Context) error
-	// ResetTime sets the cluster's time back to the clocks of the nodes. It returns Conflict if it is not ahead, or the clocks disagree.
+	// ResetTime sets the cluster's time back to the clocks of the nodes. It returns Conflict if it is not ahead, or the
+	// clocks disagree.
 	ResetTime(ctx context.Context) error
-	// Leave removes this node from its cluster. Unless force is true, it returns Conflict if that would leave no majority of live voters.
+	// Leave removes this node from its cluster. Unless force is true, it returns Conflict if that would leave no majority
+	// of live voters.
 	Leave(ctx context.Context, force bool) error
 	// Remove removes another member, even if it has failed; force is that of Leave.
 	Remove(ctx context.Context, name string, force bool) error
@@ -91,7 +95,8 @@ type Config struct {
 	// EnrollToken creates an enrollment token for a number of agents, and returns the
 	// text for the agents; nil: the route returns 501.
 	EnrollToken func(tx *state.Tx, orgID, envID string, uses int, expires time.Time) (id, text string, err error)
-	// InstallLine returns the shell command that installs an agent with a token, and why it may not work; nil: there is none.
+	// InstallLine returns the shell command that installs an agent with a token, and why it may not work; nil: there is
+	// none.
 	InstallLine func(r *http.Request, token string) (line string, warnings []string)
 
 	// LiveOutput asks the leader for the output of running commands; nil: there is none.
@@ -180,9 +185,17 @@ func New(cfg Config) (*Server, error) {
 	cfg.MaxBody = cmp.Or(cfg.MaxBody, 1<<20)
 	cfg.MaxContent = cmp.Or(cfg.MaxContent, 8<<20)
 	s := &Server{
-		cfg: admitted(cfg), matcher: spec.NewMatcher(spec.Routes()), endpoints: endpoints(), cross: http.NewCrossOriginProtection(),
-		passwords: auth.NewPasswords(cfg.Hasher, cfg.Limits, nil), guard: auth.NewGuard(), rates: newRates(), shares: newShares(cfg.Limits),
-		uses: newRecentIDs(), useSlots: make(chan struct{}, 2), secrets: newRecentIDs(),
+		cfg:       admitted(cfg),
+		matcher:   spec.NewMatcher(spec.Routes()),
+		endpoints: endpoints(),
+		cross:     http.NewCrossOriginProtection(),
+		passwords: auth.NewPasswords(cfg.Hasher, cfg.Limits, nil),
+		guard:     auth.NewGuard(),
+		rates:     newRates(),
+		shares:    newShares(cfg.Limits),
+		uses:      newRecentIDs(),
+		useSlots:  make(chan struct{}, 2),
+		secrets:   newRecentIDs(),
 	}
 	for _, r := range spec.Routes() {
 		if fault := s.endpoints[r.Name].missing(r); fault != "" {
@@ -198,8 +211,8 @@ func New(cfg Config) (*Server, error) {
 	return s, err
 }
 
-// router returns a gin engine that neither cleans nor redirects paths, which would break the published client (contract section 1.1). The
-// route table matches all paths below the root.
+// router returns a gin engine that neither cleans nor redirects paths, which would break the published client (contract
+// section 1.1). The route table matches all paths below the root.
 func (s *Server) router() *gin.Engine {
 	gin.SetMode(gin.ReleaseMode)
 	e := gin.New()
@@ -245,7 +258,8 @@ func (s *Server) leads(c *gin.Context) {
 // Handler returns the handler for the API, and for /livez, /readyz and /leaderz, which need no login.
 func (s *Server) Handler() http.Handler { return s.handler }
 
-// NewHTTPServer returns a server with limits against slow clients and large headers. The caller listens, serves and shuts down.
+// NewHTTPServer returns a server with limits against slow clients and large headers. The caller listens, serves and
+// shuts down.
 func NewHTTPServer(h http.Handler, log *slog.Logger) *http.Server {
 	return &http.Server{
 		Handler:           h,
@@ -275,5 +289,6 @@ func notImplemented(r spec.Route) error {
 	if r.Built() {
 		return model.Errorf(model.Unimplemented, "%s is not built into this server: %s %s", r.Name, r.Method, r.ShortPath())
 	}
-	return model.Errorf(model.Unimplemented, "%s is not built: %s %s; %s says why, and what to use in its place", r.Name, r.Method, r.ShortPath(), notBuiltPage)
+	return model.Errorf(model.Unimplemented, "%s is not built: %s %s; %s says why, and what to use in its place",
+		r.Name, r.Method, r.ShortPath(), notBuiltPage)
 }

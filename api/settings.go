@@ -24,10 +24,11 @@ func settingEndpoints() map[string]endpoint {
 			show.Key = c.query.Get("key")
 			return list(lookup.Settings(r, at.owner, show)), nil
 		}),
-		"settings.create": creating(auth.Operate, marksSecrets, withBody(func(c *call, tx *state.Tx, at scope, doc model.Setting) (any, error) {
-			made, err := orchestrate.CreateSetting(tx, at.owner, doc, c.trigger())
-			return c.setting(tx, at, made, err)
-		})),
+		"settings.create": creating(auth.Operate, marksSecrets,
+			withBody(func(c *call, tx *state.Tx, at scope, doc model.Setting) (any, error) {
+				made, err := orchestrate.CreateSetting(tx, at.owner, doc, c.trigger())
+				return c.setting(tx, at, made, err)
+			})),
 		"settings.show": reading(auth.Read, marksSecrets, func(c *call, r state.Reader, at scope) (any, error) {
 			return lookup.GetSetting(r, at.owner, c.params["key"], c.show(at.role))
 		}),
@@ -38,26 +39,29 @@ func settingEndpoints() map[string]endpoint {
 		"settings.delete": acting(auth.Operate, noSecrets, func(c *call, tx *state.Tx, at scope) (any, error) {
 			return nil, orchestrate.DeleteSetting(tx, at.owner, c.params["key"], c.trigger())
 		}),
-		"settings.bulk": changing(auth.Operate, marksSecrets, withBody(func(c *call, tx *state.Tx, at scope, doc model.SettingBulk) (any, error) {
-			if doc.Settings == nil {
-				return nil, model.Errorf(model.Invalid, "newOrUpdatedSettings is missing: give the list of settings, [] to delete all")
-			}
-			// A caller who cannot see secret settings would delete them by mistake.
-			noDelete := c.flag("no_delete", false)
-			if !noDelete && !at.role.May(auth.ReadSecret) {
-				return nil, model.Errorf(model.Forbidden, "you do not see secret settings, so you may not replace the whole list: use no_delete=true")
-			}
-			for i, s := range *doc.Settings { // as in a PUT of one setting, a missing schema stays; null removes it
-				if old, ok := state.Get[model.SettingRow](tx, model.SettingKey(at.owner.ID, s.Key)); ok && len(s.Schema) == 0 {
-					(*doc.Settings)[i].Schema = old.Schema
+		"settings.bulk": changing(auth.Operate, marksSecrets,
+			withBody(func(c *call, tx *state.Tx, at scope, doc model.SettingBulk) (any, error) {
+				if doc.Settings == nil {
+					return nil, model.Errorf(model.Invalid,
+						"newOrUpdatedSettings is missing: give the list of settings, [] to delete all")
 				}
-			}
-			if err := orchestrate.BulkSettings(tx, at.owner, *doc.Settings, noDelete, c.trigger()); err != nil {
-				return nil, err
-			}
-			// The response also has settings that were not sent. Concurrent writes to them are no conflict.
-			return list(lookup.Settings(tx.Untracked(), at.owner, c.show(at.role))), nil
-		})),
+				// A caller who cannot see secret settings would delete them by mistake.
+				noDelete := c.flag("no_delete", false)
+				if !noDelete && !at.role.May(auth.ReadSecret) {
+					return nil, model.Errorf(model.Forbidden,
+						"you do not see secret settings, so you may not replace the whole list: use no_delete=true")
+				}
+				for i, s := range *doc.Settings { // as in a PUT of one setting, a missing schema stays; null removes it
+					if old, ok := state.Get[model.SettingRow](tx, model.SettingKey(at.owner.ID, s.Key)); ok && len(s.Schema) == 0 {
+						(*doc.Settings)[i].Schema = old.Schema
+					}
+				}
+				if err := orchestrate.BulkSettings(tx, at.owner, *doc.Settings, noDelete, c.trigger()); err != nil {
+					return nil, err
+				}
+				// The response also has settings that were not sent. Concurrent writes to them are no conflict.
+				return list(lookup.Settings(tx.Untracked(), at.owner, c.show(at.role))), nil
+			})),
 	}
 	for name, end := range all {
 		end.setsLinks = true
@@ -76,7 +80,10 @@ func (c *call) setting(r state.Reader, at scope, doc model.Setting, err error) (
 	if sees && sent {
 		return doc, nil
 	}
-	shown, err := lookup.GetSetting(r, at.owner, doc.Key, lookup.Show{NoSecret: !at.role.May(auth.ReadSecret), Obfuscate: true})
+	shown, err := lookup.GetSetting(r, at.owner, doc.Key, lookup.Show{
+		NoSecret:  !at.role.May(auth.ReadSecret),
+		Obfuscate: true,
+	})
 	if err != nil && model.CodeOf(err) != model.NotFound {
 		return nil, err
 	}
@@ -88,8 +95,8 @@ func (c *call) setting(r state.Reader, at scope, doc model.Setting, err error) (
 	return doc, nil
 }
 
-// explainSetting returns where a setting's value comes from. It masks secrets that the caller may not see, and leaves out owners that the
-// caller may not read.
+// explainSetting returns where a setting's value comes from. It masks secrets that the caller may not see, and leaves
+// out owners that the caller may not read.
 func explainSetting(c *call, r state.Reader, at scope) (any, error) {
 	state.Admit(r, at.owner.OrgID)
 	see := c.sees(r, at)
@@ -114,14 +121,15 @@ func explainSettings(c *call, r state.Reader, at scope) (any, error) {
 		if err != nil && model.CodeOf(err) != model.NotFound {
 			return nil, err
 		}
-		c.showsSecret = c.showsSecret || (e.Secret && at.role.May(auth.ReadSecret) && !c.maskSecrets && !c.flag("obfuscate", false))
+		c.showsSecret = c.showsSecret ||
+			(e.Secret && at.role.May(auth.ReadSecret) && !c.maskSecrets && !c.flag("obfuscate", false))
 		all = append(all, e)
 	}
 	return list(all), nil
 }
 
-// visibleKeys returns the sorted keys that apply at an owner, as far as the caller may list them. For an owner with parameters these are
-// the parameters and its own settings; for others its own settings and those of the levels above.
+// visibleKeys returns the sorted keys that apply at an owner, as far as the caller may list them. For an owner with
+// parameters these are the parameters and its own settings; for others its own settings and those of the levels above.
 func visibleKeys(r state.Reader, at scope) []string {
 	var keys []string
 	chain := plan.ChainOf(r, at.owner)

@@ -19,11 +19,15 @@ func showLoginMethods(c *call, _ *state.View, _ scope) (any, error) {
 		}
 		user = c.cookieUser(view)
 	}
-	return spec.LoginMethods{Registration: c.srv.cfg.Login.Register, OIDC: c.srv.cfg.Login.OIDCName, Session: user != nil}, nil
+	return spec.LoginMethods{
+		Registration: c.srv.cfg.Login.Register,
+		OIDC:         c.srv.cfg.Login.OIDCName,
+		Session:      user != nil,
+	}, nil
 }
 
-// createSignInCode returns a code for a browser. The session that it opens does not outlast the caller's, so a stolen token cannot renew
-// itself. Browsers get no code, since a script could carry it away, unlike the cookie.
+// createSignInCode returns a code for a browser. The session that it opens does not outlast the caller's, so a stolen
+// token cannot renew itself. Browsers get no code, since a script could carry it away, unlike the cookie.
 func createSignInCode(c *call, tx *state.Tx, user *model.UserRow) (any, error) {
 	ends := tx.Now().Add(sessionLife)
 	if own := c.caller.session; own != nil {
@@ -38,8 +42,8 @@ func createSignInCode(c *call, tx *state.Tx, user *model.UserRow) (any, error) {
 	return spec.SignInCode{Code: code}, err
 }
 
-// redeemSignInCode exchanges a code for the cookie of a new session. A page first asks for a preview, since anybody can send a link
-// into their own account.
+// redeemSignInCode exchanges a code for the cookie of a new session. A page first asks for a preview, since anybody can
+// send a link into their own account.
 func redeemSignInCode(c *call, _ *state.View, _ scope, doc spec.SignIn) (any, error) {
 	attempt, err := c.srv.guard.BeginAddressAttempt(c.req.Context(), c.address)
 	if err != nil {
@@ -62,7 +66,8 @@ func redeemSignInCode(c *call, _ *state.View, _ scope, doc spec.SignIn) (any, er
 		}
 		tx.SetActor(user.Username)
 		c.caller = caller{name: user.Username, user: user}
-		if session, key, err = account.CreateSession(tx, user.ID, model.SessionBrowser, c.req.UserAgent(), addressText(c), life); err != nil {
+		session, key, err = account.CreateSession(tx, user.ID, model.SessionBrowser, c.req.UserAgent(), addressText(c), life)
+		if err != nil {
 			return err
 		}
 		return c.audit(tx, scope{}, reply{})

@@ -37,7 +37,8 @@ func TestSignInCodeWorksOnce(t *testing.T) {
 		{"POST", "/account/_signin_code", "", "a browser cannot sign another one in"},
 		{"POST", "/login/code", s.raw("POST", "/account/_signin_code", "").body, "signed in as anna: sign out first"},
 	} {
-		a := s.raw(c.method, c.path, c.body, "Authorization", "", "Cookie", cookie.Name+"="+cookie.Value, "Sec-Fetch-Site", "same-origin")
+		a := s.raw(c.method, c.path, c.body, "Authorization", "", "Cookie",
+			cookie.Name+"="+cookie.Value, "Sec-Fetch-Site", "same-origin")
 		if !strings.Contains(a.body, c.want) {
 			t.Errorf("%s %s: %d %s, want %s", c.method, c.path, a.status, a.body, c.want)
 		}
@@ -49,7 +50,8 @@ func TestPreviewOfSignInCodeNamesAccountAndSignsNobodyIn(t *testing.T) {
 	s := newSite(t)
 	code := s.raw("POST", "/account/_signin_code", "").body
 	preview := strings.Replace(code, "{", `{"preview": true, `, 1)
-	if a := s.raw("POST", "/login/code", preview, "Authorization", ""); !strings.Contains(a.body, `"username":"admin"`) || a.header.Get("Set-Cookie") != "" {
+	if a := s.raw("POST", "/login/code", preview, "Authorization", ""); !strings.Contains(a.body, `"username":"admin"`) ||
+		a.header.Get("Set-Cookie") != "" {
 		t.Errorf("the preview: %d %s %v", a.status, a.body, a.header)
 	}
 	if a := s.raw("POST", "/login/code", code, "Authorization", ""); a.header.Get("Set-Cookie") == "" {
@@ -65,24 +67,28 @@ func TestSessionAloneCannotChangeHowAccountLogsIn(t *testing.T) {
 	t.Parallel()
 	harmless := []string{
 		"account.totp.confirm", // needs the secret from account.totp.begin
-		"account.verify", "account.sessions.create", "account.signin_code", "account.sessions.delete", "users.sessions.delete",
+		"account.verify", "account.sessions.create", "account.signin_code",
+		"account.sessions.delete", "users.sessions.delete",
 		"account.invitations.accept", "account.invitations.decline", "users.create", "users.update", "users.delete",
 	}
 	s := newSite(t)
 	const password = " pässwörd of 100% €"
 	s.raw("POST", "/users/", `{"username": "root", "admin": true, "password": "`+password+`"}`)
 	var session model.Session
-	if err := json.Unmarshal([]byte(s.raw("POST", "/account/sessions/", "{}", "Authorization", basicAuth("root", password)).body), &session); err != nil {
+	if err := json.Unmarshal([]byte(s.raw("POST", "/account/sessions/", "{}", "Authorization",
+		basicAuth("root", password)).body), &session); err != nil {
 		t.Fatal(err)
 	}
 	send := func(r spec.Route, user, own string) string {
 		path := strings.NewReplacer("{name}", user, "{id}", "none").Replace(r.Path)
 		body := `{"password": "` + password + `", "issuer": "https://op.example.org", "subject": "1"}`
-		return s.raw(r.Method, path, body, "Authorization", "", spec.HeaderJWT, session.Token, spec.HeaderPassword, url.PathEscape(own)).body
+		return s.raw(r.Method, path, body, "Authorization", "", spec.HeaderJWT, session.Token,
+			spec.HeaderPassword, url.PathEscape(own)).body
 	}
 	var last spec.Route
 	for _, r := range spec.Routes() {
-		if r.Method == "GET" || r.Public || !r.Built() || slices.Contains(harmless, r.Name) || (!strings.HasPrefix(r.Path, "/account") && !strings.HasPrefix(r.Path, "/users")) {
+		if r.Method == "GET" || r.Public || !r.Built() || slices.Contains(harmless, r.Name) ||
+			(!strings.HasPrefix(r.Path, "/account") && !strings.HasPrefix(r.Path, "/users")) {
 			continue
 		}
 		for _, user := range []string{"root", "admin"} {
@@ -120,7 +126,8 @@ func TestAccountWithoutPasswordChangesItsLoginOnlyInFreshSession(t *testing.T) {
 		t.Errorf("in a fresh session: %d %s", a.status, a.body)
 	}
 	now.add(11 * time.Minute)
-	a := s.raw("PUT", "/users/anna/password", `{"password": "of an intruder", "current": "any"}`, "Authorization", "", spec.HeaderJWT, token)
+	a := s.raw("PUT", "/users/anna/password", `{"password": "of an intruder", "current": "any"}`,
+		"Authorization", "", spec.HeaderJWT, token)
 	if a.status != 403 || !strings.Contains(a.body, "sign in again") {
 		t.Errorf("in an old session: %d %s", a.status, a.body)
 	}
@@ -135,7 +142,8 @@ func TestScriptsGetNoPasswordDialog(t *testing.T) {
 		{"Sec-Fetch-Mode", "cors"}:                false,
 		{"Referer", "http://muster.example.org/"}: false,
 	} {
-		if a := s.raw("GET", "/account", "", "Authorization", "", header[0], header[1]); (a.header.Get("WWW-Authenticate") != "") != asks {
+		if a := s.raw("GET", "/account", "", "Authorization", "", header[0],
+			header[1]); (a.header.Get("WWW-Authenticate") != "") != asks {
 			t.Errorf("%v: %d %v", header, a.status, a.header)
 		}
 	}
@@ -143,7 +151,8 @@ func TestScriptsGetNoPasswordDialog(t *testing.T) {
 
 func TestAnswersCannotBeFramed(t *testing.T) {
 	t.Parallel()
-	if a := newSite(t).raw("GET", "/account", ""); !strings.Contains(a.header.Get("Content-Security-Policy"), "frame-ancestors 'none'") {
+	if a := newSite(t).raw("GET", "/account", ""); !strings.Contains(a.header.Get("Content-Security-Policy"),
+		"frame-ancestors 'none'") {
 		t.Error(a.header)
 	}
 }

@@ -114,7 +114,13 @@ func atFullCost(c *api.Config) { c.Hasher = auth.Hasher{} }
 // secondServer starts another API with the same store, like a second node, and returns its address.
 func (s *site) secondServer() string {
 	s.t.Helper()
-	a, err := api.New(api.Config{Store: s.db, Hasher: cheapHasher(), Log: newLog(), EnrollToken: enrollToken, AgentBinary: agentBinary})
+	a, err := api.New(api.Config{
+		Store:       s.db,
+		Hasher:      cheapHasher(),
+		Log:         newLog(),
+		EnrollToken: enrollToken,
+		AgentBinary: agentBinary,
+	})
 	if err != nil {
 		s.t.Fatalf("make the API: %v", err)
 	}
@@ -192,7 +198,9 @@ func (s *site) raw(method, path, body string, headers ...string) answer {
 			req.Header.Set(headers[i], headers[i+1])
 		}
 	}
-	noRedirect := &http.Client{CheckRedirect: func(*http.Request, []*http.Request) error { return http.ErrUseLastResponse }}
+	noRedirect := &http.Client{
+		CheckRedirect: func(*http.Request, []*http.Request) error { return http.ErrUseLastResponse },
+	}
 	resp, err := noRedirect.Do(req)
 	if err != nil {
 		s.t.Fatalf("%s %s: %v", method, path, err)
@@ -220,7 +228,11 @@ func (s *site) seed() *site {
 	s.call(s.admin, client.Op{Name: "organizations.create", Body: map[string]any{"name": "acme"}}, nil)
 	s.call(s.admin, client.Op{Name: "environments.create", Params: org, Body: map[string]any{"name": "Dev"}}, nil)
 	s.call(s.admin, client.Op{Name: "applications.create", Params: org, Body: json.RawMessage(webApplication)}, nil)
-	upload := client.Op{Name: "files.content.set", Level: "application", Params: map[string]string{"org": "acme", "app": "web", "file": "site.conf"}}
+	upload := client.Op{
+		Name:   "files.content.set",
+		Level:  "application",
+		Params: map[string]string{"org": "acme", "app": "web", "file": "site.conf"},
+	}
 	if err := s.admin.Upload(s.t.Context(), upload, "site.conf", []byte("listen ${port};\n")); err != nil {
 		s.t.Fatalf("upload: %v", err)
 	}
@@ -248,7 +260,8 @@ func (s *site) enrolledHost(org, env, host string) {
 // user creates a user, and adds it to a group at "acme", "acme/Dev" or "acme/Dev/web1".
 func (s *site) user(name, group, where string) *client.Client {
 	s.t.Helper()
-	s.call(s.admin, client.Op{Name: "users.create", Body: map[string]any{"username": name, "password": name + "-password"}}, nil)
+	s.call(s.admin,
+		client.Op{Name: "users.create", Body: map[string]any{"username": name, "password": name + "-password"}}, nil)
 	if group != "" {
 		s.join(name, group, where)
 	}

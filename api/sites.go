@@ -51,7 +51,8 @@ func allowInSites(all map[string]endpoint) {
 			}
 		}
 	}
-	mark(editsInSite, "settings.bulk", "settings.delete", "files.create", "files.update", "files.delete", "files.content.set",
+	mark(editsInSite, "settings.bulk", "settings.delete", "files.create",
+		"files.update", "files.delete", "files.content.set",
 		"parameters.create", "parameters.update", "parameters.delete", "thumb.set", "trees.content.set")
 	for _, t := range model.Types() {
 		if t.Local {
@@ -71,7 +72,8 @@ func applySite(c *call, tx *state.Tx, at scope, doc model.SiteWrites) (any, erro
 		return nil, err
 	}
 	if len(doc.Writes) > maxSiteWrites {
-		return nil, model.Errorf(model.TooLarge, "these are %d writes, and the limit is %d: apply the site in parts", len(doc.Writes), maxSiteWrites)
+		return nil, model.Errorf(model.TooLarge, "these are %d writes, and the limit is %d: apply the site in parts",
+			len(doc.Writes), maxSiteWrites)
 	}
 	calls := make([]*call, len(doc.Writes))
 	for i, w := range doc.Writes {
@@ -93,7 +95,8 @@ func applySite(c *call, tx *state.Tx, at scope, doc model.SiteWrites) (any, erro
 			}
 			unpacked += treeBytes(sub.tree)
 			if unpacked > filetree.MaxArchive {
-				return model.Errorf(model.TooLarge, "the trees have more than %d bytes together: apply the site in parts", filetree.MaxArchive)
+				return model.Errorf(model.TooLarge, "the trees have more than %d bytes together: apply the site in parts",
+					filetree.MaxArchive)
 			}
 			created = append(created, sub.createdIDs(tx, where, result)...)
 		}
@@ -116,7 +119,8 @@ func treeBytes(tree *filetree.Tree) (n int) {
 	return n
 }
 
-// siteCall returns the call for a write of a site. It checks the body, and the condition against the state before the first write.
+// siteCall returns the call for a write of a site. It checks the body, and the condition against the state before the
+// first write.
 func (c *call) siteCall(tx *state.Tx, w model.SiteWrite) (*call, error) {
 	path, query, _ := strings.Cut(w.Path, "?")
 	target, err := url.ParseRequestURI(c.srv.cfg.Root + path)
@@ -134,7 +138,8 @@ func (c *call) siteCall(tx *state.Tx, w model.SiteWrite) (*call, error) {
 		return nil, err
 	}
 	if sub.endpoint.inSite == notInSite || sub.params["org"] != c.params["org"] {
-		return nil, model.Errorf(model.Invalid, "a site only creates, updates and deletes objects of its organization: send this request on its own")
+		return nil, model.Errorf(model.Invalid,
+			"a site only creates, updates and deletes objects of its organization: send this request on its own")
 	}
 	for name := range sub.query {
 		if name != "parts" && name != "no_delete" {
@@ -165,8 +170,8 @@ func (c *call) siteCall(tx *state.Tx, w model.SiteWrite) (*call, error) {
 	return sub, sub.checkConditions(tx)
 }
 
-// createdIDs returns the ids of the object and the settings that a write has stated and created. What follows from it, such as the
-// applications of a role on its hosts, does not count.
+// createdIDs returns the ids of the object and the settings that a write has stated and created. What follows from it,
+// such as the applications of a role on its hosts, does not count.
 func (c *call) createdIDs(tx *state.Tx, at scope, result any) (ids []string) {
 	type keyed struct{ Key string }
 	var doc struct {

@@ -38,7 +38,10 @@ func (p *pipes) Accept() (net.Conn, error) {
 	}
 }
 
-func (p *pipes) Close() error   { p.once.Do(func() { close(p.done) }); return nil }
+func (p *pipes) Close() error {
+	p.once.Do(func() { close(p.done) })
+	return nil
+}
 func (p *pipes) Addr() net.Addr { return &net.TCPAddr{IP: net.IPv4(127, 0, 0, 1), Port: 80} }
 
 func (p *pipes) dial() net.Conn {
@@ -66,7 +69,10 @@ func servePipes(t *testing.T) *pipes {
 	ln := newPipes()
 	ended := make(chan error, 1)
 	go func() { ended <- srv.Serve(ln) }()
-	t.Cleanup(func() { _ = srv.Close(); <-ended })
+	t.Cleanup(func() {
+		_ = srv.Close()
+		<-ended
+	})
 	return ln
 }
 
@@ -87,7 +93,8 @@ func drip(c net.Conn, text string, piece int, every time.Duration) time.Duration
 }
 
 func headOf(length int) string {
-	return fmt.Sprintf("POST /api/organizations/ HTTP/1.1\r\nHost: x\r\nAuthorization: Basic %s\r\nContent-Type: application/json\r\nContent-Length: %d\r\n\r\n",
+	return fmt.Sprintf("POST /api/organizations/ HTTP/1.1\r\nHost: x\r\nAuthorization: Basic %s\r\nContent-Type: "+
+		"application/json\r\nContent-Length: %d\r\n\r\n",
 		base64.StdEncoding.EncodeToString([]byte("admin:"+adminPassword)), length)
 }
 
@@ -96,9 +103,11 @@ func TestSlowHeader(t *testing.T) {
 	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {
 		c := servePipes(t).dial()
-		defer c.Close()                               //nolint:errcheck // a test's
-		go func() { _, _ = io.Copy(io.Discard, c) }() // the response is ignored, but must be read, since the pipe has no buffer
-		if elapsed := drip(c, "GET /api/organizations/ HTTP/1.1\r\nX-A: "+strings.Repeat("a", 1000), 1, time.Second); elapsed > 15*time.Second {
+		defer c.Close() //nolint:errcheck // a test's
+		// The response is ignored, but must be read, since the pipe has no buffer.
+		go func() { _, _ = io.Copy(io.Discard, c) }()
+		if elapsed := drip(c, "GET /api/organizations/ HTTP/1.1\r\nX-A: "+strings.Repeat("a", 1000),
+			1, time.Second); elapsed > 15*time.Second {
 			t.Errorf("the server listened for %s", elapsed)
 		}
 	})
@@ -122,7 +131,9 @@ func TestSlowBody(t *testing.T) {
 			t.Fatal(err)
 		}
 		b, err := io.ReadAll(resp.Body)
-		if err != nil || resp.StatusCode != http.StatusRequestTimeout || !strings.Contains(string(b), "the body comes too slowly: ") || !strings.Contains(string(b), "bytes in 10s, and at least 8192 a second are") {
+		if err != nil || resp.StatusCode != http.StatusRequestTimeout ||
+			!strings.Contains(string(b), "the body comes too slowly: ") ||
+			!strings.Contains(string(b), "bytes in 10s, and at least 8192 a second are") {
 			t.Errorf("%d %s %v", resp.StatusCode, b, err)
 		}
 		if _, err := in.ReadByte(); err == nil || time.Since(start) > 20*time.Second {

@@ -16,8 +16,8 @@ import (
 type Snapshots interface {
 	// Save streams a snapshot with all writes acknowledged before the call.
 	Save(ctx context.Context, w io.Writer) error
-	// Restore replaces the state of the cluster with this id by a snapshot, and starts a new epoch. keys is the content of a file of
-	// cluster keys, if the snapshot needs one.
+	// Restore replaces the state of the cluster with this id by a snapshot, and starts a new epoch. keys is the content of
+	// a file of cluster keys, if the snapshot needs one.
 	Restore(ctx context.Context, cluster string, keys []byte, r io.Reader) error
 }
 
@@ -29,12 +29,18 @@ const (
 
 func snapshotEndpoints() map[string]endpoint {
 	of := func(audit auditing, body bodyKind, f func(c *call, s Snapshots) (any, error)) endpoint {
-		return endpoint{site: true, secrets: holdsSecrets, audit: audit, body: body, run: func(c *call, _ *state.View, _ scope) (any, error) {
-			if c.srv.cfg.Snapshots == nil {
-				return nil, notImplemented(c.route)
-			}
-			return f(c, c.srv.cfg.Snapshots)
-		}}
+		return endpoint{
+			site:    true,
+			secrets: holdsSecrets,
+			audit:   audit,
+			body:    body,
+			run: func(c *call, _ *state.View, _ scope) (any, error) {
+				if c.srv.cfg.Snapshots == nil {
+					return nil, notImplemented(c.route)
+				}
+				return f(c, c.srv.cfg.Snapshots)
+			},
+		}
 	}
 	return map[string]endpoint{
 		"cluster.snapshot.save":    of(auditsItself, noBody, saveSnapshot),
@@ -99,7 +105,8 @@ func (r streamReader) Read(p []byte) (int, error) {
 func restoreSnapshot(c *call, s Snapshots) (any, error) {
 	cluster := c.query.Get("cluster")
 	if cluster == "" {
-		return nil, model.Errorf(model.Invalid, "cluster: name the cluster whose state is to be replaced, by the id in its status")
+		return nil, model.Errorf(model.Invalid,
+			"cluster: name the cluster whose state is to be replaced, by the id in its status")
 	}
 	body := streamReader{c}
 	keys, err := readKeys(c.query.Get("keys"), body)
@@ -124,7 +131,8 @@ func readKeys(size string, body io.Reader) ([]byte, error) {
 	}
 	n, err := strconv.Atoi(size)
 	if err != nil || n < 1 || n > maxKeyFile {
-		return nil, model.Errorf(model.Invalid, "keys: give the size in bytes of the file of cluster keys that the body begins with, up to %d", maxKeyFile)
+		return nil, model.Errorf(model.Invalid,
+			"keys: give the size in bytes of the file of cluster keys that the body begins with, up to %d", maxKeyFile)
 	}
 	keys := make([]byte, n)
 	if _, err := io.ReadFull(body, keys); err != nil {

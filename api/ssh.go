@@ -29,7 +29,8 @@ import (
 	"github.com/muster-hq/muster/internal/allow"
 )
 
-// SessionConn speaks SSH with a machine. Once Read has failed, Reason says why the session has ended, in at most 120 bytes.
+// SessionConn speaks SSH with a machine. Once Read has failed, Reason says why the session has ended, in at most 120
+// bytes.
 type SessionConn = interface {
 	net.Conn
 	Reason() string
@@ -37,9 +38,14 @@ type SessionConn = interface {
 
 // Sessions relays SSH to machines, and has the recordings.
 type Sessions interface {
-	// Open stores row in one transaction with the writes of audit, and then connects to the machine; ctx covers only that. The session ends
-	// when allowed returns an error. Errors: Conflict, Forbidden, Invalid, Unavailable.
-	Open(ctx context.Context, row model.HostSessionRow, audit func(*state.Tx) error, allowed func(state.Reader) error) (SessionConn, error)
+	// Open stores row in one transaction with the writes of audit, and then connects to the machine; ctx covers only that.
+	// The session ends when allowed returns an error. Errors: Conflict, Forbidden, Invalid, Unavailable.
+	Open(
+		ctx context.Context,
+		row model.HostSessionRow,
+		audit func(*state.Tx) error,
+		allowed func(state.Reader) error,
+	) (SessionConn, error)
 	// WriteRecording writes a recording as asciicast v2. Error: Conflict, before anything is written.
 	WriteRecording(ctx context.Context, w io.Writer, row *model.HostSessionRow) error
 }
@@ -71,7 +77,10 @@ func showHostKey(_ *call, r state.Reader, at scope) (any, error) {
 	if err != nil {
 		return nil, err
 	}
-	return spec.SSHHostKey{Key: strings.TrimSpace(string(ssh.MarshalAuthorizedKey(key))), Fingerprint: ssh.FingerprintSHA256(key)}, nil
+	return spec.SSHHostKey{
+		Key:         strings.TrimSpace(string(ssh.MarshalAuthorizedKey(key))),
+		Fingerprint: ssh.FingerprintSHA256(key),
+	}, nil
 }
 
 var accountName = regexp.MustCompile(`^[A-Za-z0-9_][A-Za-z0-9_.@-]{0,254}$`)
@@ -85,7 +94,8 @@ func (c *call) checkSession(view *state.View, at scope, account string) error {
 		return err
 	}
 	if !accountName.MatchString(account) {
-		return model.Errorf(model.Invalid, "account: give the name of an account on the machine, such as root, not %.40q", account)
+		return model.Errorf(model.Invalid, "account: give the name of an account on the machine, such as root, not %.40q",
+			account)
 	}
 	if _, err := hostKey(view, at.host); err != nil {
 		return err
@@ -99,7 +109,8 @@ func (c *call) checkSession(view *state.View, at scope, account string) error {
 	return nil
 }
 
-// mayUseHost checks the caller's login, and the right to a session. It finds the host by id, so that a new name ends no session.
+// mayUseHost checks the caller's login, and the right to a session. It finds the host by id, so that a new name ends no
+// session.
 func (c *call) mayUseHost(r state.Reader, orgID, hostID string) error {
 	if err := c.caller.checkStillValid(r); err != nil {
 		return err
@@ -141,8 +152,11 @@ type hostSession struct {
 	HostKey ssh.PublicKey
 }
 
-// openHostSession opens a session on the host in the path. It is audited and recorded, and ends with the caller's right. Close it.
-func (c *call) openHostSession(view *state.View, at scope, account string, client model.ClientKind) (*hostSession, error) {
+// openHostSession opens a session on the host in the path. It is audited and recorded, and ends with the caller's
+// right. Close it.
+func (c *call) openHostSession(
+	view *state.View, at scope, account string, client model.ClientKind,
+) (*hostSession, error) {
 	if err := c.checkSession(view, at, account); err != nil {
 		return nil, err
 	}
@@ -152,9 +166,18 @@ func (c *call) openHostSession(view *state.View, at scope, account string, clien
 	}
 	row := model.HostSessionRow{
 		HostSession: model.HostSession{
-			ID: strings.ToLower(model.NewID()[:16]), Environment: at.env.Name, Host: at.host.Name, Account: account, User: c.caller.name, Address: addressText(c), Client: client,
+			ID:          strings.ToLower(model.NewID()[:16]),
+			Environment: at.env.Name,
+			Host:        at.host.Name,
+			Account:     account,
+			User:        c.caller.name,
+			Address:     addressText(c),
+			Client:      client,
 		},
-		OrgID: at.org.ID, EnvID: at.env.ID, HostID: at.host.ID, CallerID: c.caller.party(),
+		OrgID:    at.org.ID,
+		EnvID:    at.env.ID,
+		HostID:   at.host.ID,
+		CallerID: c.caller.party(),
 	}
 	c.at = at
 	c.showsSecret = true
@@ -165,7 +188,9 @@ func (c *call) openHostSession(view *state.View, at scope, account string, clien
 		return cmp.Or(orchestrate.CheckQuota(tx), notify.AuditRead(tx, row.OrgID, rec))
 	}
 	c.endComputation()
-	conn, err := c.srv.cfg.Sessions.Open(c.req.Context(), row, audit, func(r state.Reader) error { return c.mayUseHost(r, row.OrgID, row.HostID) })
+	conn, err := c.srv.cfg.Sessions.Open(c.req.Context(), row, audit, func(r state.Reader) error {
+		return c.mayUseHost(r, row.OrgID, row.HostID)
+	})
 	if err != nil {
 		return nil, err
 	}
@@ -213,7 +238,8 @@ func relaySSH(c *call, view *state.View, at scope) (any, error) {
 // sshBuffer holds the largest packet that OpenSSH sends.
 const sshBuffer = 64 << 10
 
-// administers reports whether the caller is an administrator of a session's host: where it was then, and where it is now.
+// administers reports whether the caller is an administrator of a session's host: where it was then, and where it is
+// now.
 func administers(r state.Reader, at scope, row *model.HostSessionRow) bool {
 	if host, ok := state.Get[model.HostRow](r, row.HostID); ok && !at.grants.role(host.EnvID(), host.ID).May(auth.Manage) {
 		return false
@@ -236,11 +262,14 @@ func listHostSessions(c *call, r state.Reader, at scope) (any, error) {
 			docs = append(docs, doc)
 		}
 	}
-	slices.SortFunc(docs, func(a, b model.HostSession) int { return cmp.Or(b.Began.Compare(a.Began), cmp.Compare(a.ID, b.ID)) })
+	slices.SortFunc(docs, func(a, b model.HostSession) int {
+		return cmp.Or(b.Began.Compare(a.Began), cmp.Compare(a.ID, b.ID))
+	})
 	return list(docs), nil
 }
 
-// visibleSession returns the session in the path, if it is the caller's or on a host that the caller administers. Error: NotFound.
+// visibleSession returns the session in the path, if it is the caller's or on a host that the caller administers.
+// Error: NotFound.
 func (c *call) visibleSession(r state.Reader, at scope) (*model.HostSessionRow, error) {
 	row, ok := state.Get[model.HostSessionRow](r, c.params["id"])
 	if !ok || row.OrgID != at.org.ID || (row.CallerID != c.caller.party() && !administers(r, at, row)) {
@@ -269,7 +298,8 @@ func showRecording(c *call, view *state.View, at scope) (any, error) {
 		return nil, err
 	}
 	if !administers(view, at, row) {
-		return nil, model.Errorf(model.Forbidden, "recordings need the group admin at their host: ask an administrator of the organization")
+		return nil, model.Errorf(model.Forbidden,
+			"recordings need the group admin at their host: ask an administrator of the organization")
 	}
 	c.at = at
 	c.showsSecret = true
@@ -277,7 +307,8 @@ func showRecording(c *call, view *state.View, at scope) (any, error) {
 		err = c.checkSeesMachine(view, ofHost)
 		c.at = ofHost
 	} else if !at.role.May(auth.ReadSecret) { // it is no longer known which secrets the machine had
-		err = model.Errorf(model.Forbidden, "the host was deleted, and its recordings may contain secrets that you may not see: ask an administrator of the organization")
+		err = model.Errorf(model.Forbidden, "the host was deleted, and its recordings may contain secrets that you may "+
+			"not see: ask an administrator of the organization")
 	}
 	if err != nil {
 		return nil, err

@@ -45,7 +45,13 @@ func dialFakeMachine(context.Context, *model.Agent, wire.SessionParams) (net.Con
 func withSessions(t testing.TB) func(*api.Config) {
 	return func(c *api.Config) {
 		relay, err := session.New(session.Config{
-			Store: onlyNode{c.Store}, Log: c.Log, Node: "n1", Dir: t.TempDir(), Limit: 1 << 30, DiskFull: func() bool { return false }, DialAgent: dialFakeMachine,
+			Store:     onlyNode{c.Store},
+			Log:       c.Log,
+			Node:      "n1",
+			Dir:       t.TempDir(),
+			Limit:     1 << 30,
+			DiskFull:  func() bool { return false },
+			DialAgent: dialFakeMachine,
 		})
 		c.Sessions = relay
 		if err != nil {
@@ -65,7 +71,13 @@ func newSessionSite(t *testing.T) *site {
 func (s *site) seedAgent() {
 	s.update(func(tx *state.Tx) error {
 		h := acmeHost(tx, "web1")
-		return state.Put(tx, &model.Agent{ID: h.ID, OrgID: h.OrgID, EnvID: h.EnvID(), HostID: h.ID, PublicKey: rulestest.KeyOf("web1")})
+		return state.Put(tx, &model.Agent{
+			ID:        h.ID,
+			OrgID:     h.OrgID,
+			EnvID:     h.EnvID(),
+			HostID:    h.ID,
+			PublicKey: rulestest.KeyOf("web1"),
+		})
 	})
 }
 
@@ -106,7 +118,11 @@ func (s *site) ssh(c *client.Client) (*liveSession, error) {
 	if err := l.echo(); err != nil {
 		return nil, err
 	}
-	open, err := client.List[model.HostSession](s.t.Context(), c, client.Op{Name: "hostsessions.list", Params: host(), Query: url.Values{"limit": {"1"}}})
+	open, err := client.List[model.HostSession](s.t.Context(), c, client.Op{
+		Name:   "hostsessions.list",
+		Params: host(),
+		Query:  url.Values{"limit": {"1"}},
+	})
 	if len(open) == 0 {
 		return nil, fmt.Errorf("it is not listed: %w", err)
 	}
@@ -144,8 +160,10 @@ func TestRightsOfSessionsOnFakeMachine(t *testing.T) {
 		name, group, where string
 		open, play, kill   model.Code // the last two of another user's session
 	}{
-		{"uwe", "users", "acme", "", unseen, unseen}, {"aude", "auditors", "acme", no, unseen, unseen}, {"rob", "readonly", "acme", no, unseen, unseen},
-		{"dora", "admin", "acme/Dev", "", "", ""}, {"otto", "admin", "acme/Other", unseen, unseen, unseen}, {"rita", "admin", "rival", unseen, unseen, unseen},
+		{"uwe", "users", "acme", "", unseen, unseen}, {"aude", "auditors", "acme", no, unseen, unseen},
+		{"rob", "readonly", "acme", no, unseen, unseen},
+		{"dora", "admin", "acme/Dev", "", "", ""}, {"otto", "admin", "acme/Other", unseen, unseen, unseen},
+		{"rita", "admin", "rival", unseen, unseen, unseen},
 	} {
 		user := s.user(c.name, c.group, c.where)
 		other := s.mustSSH(s.admin)
@@ -157,7 +175,8 @@ func TestRightsOfSessionsOnFakeMachine(t *testing.T) {
 		kill := user.Call(t.Context(), client.Op{Name: "hostsessions.kill", Params: params}, nil)
 		s.call(user, client.Op{Name: "hostsessions.list", Params: params}, &list)
 		if model.CodeOf(open) != c.open || model.CodeOf(play) != c.play || model.CodeOf(kill) != c.kill ||
-			strings.Contains(string(list), other.id) != (play == nil) || strings.Contains(string(cast), "on the screen") != (play == nil) {
+			strings.Contains(string(list), other.id) != (play == nil) ||
+			strings.Contains(string(cast), "on the screen") != (play == nil) {
 			t.Errorf("%s of %s: open: %v; play: %v; kill: %v; list: %s", c.group, c.where, open, play, kill, list)
 		}
 		if kill == nil && <-other.ended != "killed by dora" {
@@ -169,7 +188,8 @@ func TestRightsOfSessionsOnFakeMachine(t *testing.T) {
 	own := s.mustSSH(dora)
 	s.machineGetsSecret()
 	_, open := s.ssh(dora)
-	play := dora.Call(t.Context(), client.Op{Name: "hostsessions.recording.show", Params: map[string]string{"org": "acme", "id": own.id}}, nil)
+	play := dora.Call(t.Context(),
+		client.Op{Name: "hostsessions.recording.show", Params: map[string]string{"org": "acme", "id": own.id}}, nil)
 	if model.CodeOf(open) != no || model.CodeOf(play) != no || !strings.Contains(<-own.ended, "lost the right") {
 		t.Errorf("open: %v; play: %v", open, play)
 	}
@@ -212,7 +232,8 @@ func TestSessionOnFakeMachineEndsWithRightLoginOrHost(t *testing.T) {
 func TestSessionRefusesPagesOfOtherSites(t *testing.T) {
 	s := newSessionSite(t)
 	header := http.Header{"Origin": {"https://evil.example"}, "Authorization": {basicAuth("admin", adminPassword)}}
-	_, answer, err := websocket.Dial(t.Context(), s.url+web1+"/ssh?account=root", &websocket.DialOptions{HTTPHeader: header})
+	_, answer, err := websocket.Dial(t.Context(), s.url+web1+"/ssh?account=root",
+		&websocket.DialOptions{HTTPHeader: header})
 	if answer == nil || answer.StatusCode != http.StatusForbidden {
 		t.Errorf("%v, %v", answer, err)
 	}

@@ -42,9 +42,11 @@ func (c *call) ownsRequest(r state.Reader, row *model.StoredRequestRow) bool {
 	return gate.Person(r, c.caller.jobActor()) == row.Person
 }
 
-// mayAtRequest reports whether the caller is allowed an action where a request was made, and in all environments whose gates hold it.
+// mayAtRequest reports whether the caller is allowed an action where a request was made, and in all environments whose
+// gates hold it.
 func (at scope) mayAtRequest(row *model.StoredRequestRow, action auth.Action) bool {
-	return at.grants.role(row.EnvID, row.HostID).May(action) && ((row.HostID != "" && len(row.Gated) == 1 && row.Gated[0] == row.EnvID) || at.mayInAll(row.Gated, action))
+	return at.grants.role(row.EnvID, row.HostID).May(action) &&
+		((row.HostID != "" && len(row.Gated) == 1 && row.Gated[0] == row.EnvID) || at.mayInAll(row.Gated, action))
 }
 
 // visibleRequest returns the request in the path. Error: NotFound, also if the caller may not see it.
@@ -59,7 +61,9 @@ func (c *call) visibleRequest(r state.Reader, at scope) (*model.StoredRequestRow
 // describeRequest returns the document of a request with what the caller can do.
 func (c *call) describeRequest(r state.Reader, at scope, row *model.StoredRequestRow) model.StoredRequest {
 	shown := *row
-	shown.Gated = slices.DeleteFunc(slices.Clone(row.Gated), func(id string) bool { return !at.grants.role(id, "").May(auth.SeeName) })
+	shown.Gated = slices.DeleteFunc(slices.Clone(row.Gated), func(id string) bool {
+		return !at.grants.role(id, "").May(auth.SeeName)
+	})
 	doc := gate.Describe(r, &shown)
 	switch {
 	case !doc.State.Open():
@@ -82,7 +86,8 @@ func listRequests(c *call, r state.Reader, at scope) (any, error) {
 	var docs []model.StoredRequest
 	for _, row := range gate.List(r, at.org.ID) {
 		now, _ := gate.StateOf(r, row)
-		if (want == "" || want == now || (want == "open" && now.Open())) && (c.ownsRequest(r, row) || at.mayAtRequest(row, auth.Read)) {
+		if (want == "" || want == now || (want == "open" && now.Open())) &&
+			(c.ownsRequest(r, row) || at.mayAtRequest(row, auth.Read)) {
 			docs = append(docs, c.describeRequest(r, at, row))
 		}
 	}
@@ -109,8 +114,11 @@ func showRequest(c *call, view *state.View, at scope) (any, error) {
 	return doc, nil
 }
 
-// review does a dry run of a stored write with the caller's rights. It fails unless that is exactly what the request would do.
-func (c *call) review(view *state.View, row *model.StoredRequestRow) (plan *model.Plan, command *model.HostCommand, err error) {
+// review does a dry run of a stored write with the caller's rights. It fails unless that is exactly what the request
+// would do.
+func (c *call) review(
+	view *state.View, row *model.StoredRequestRow,
+) (plan *model.Plan, command *model.HostCommand, err error) {
 	c.endComputation()
 	err = c.srv.asCall(c.req.Context(), view, row, c.caller, func(sub *call) error {
 		sub.charged = c.charged
@@ -126,7 +134,8 @@ func (c *call) review(view *state.View, row *model.StoredRequestRow) (plan *mode
 		return json.Unmarshal(response.body, &plan)
 	})
 	if code := model.CodeOf(err); code == model.Forbidden || code == model.NotFound {
-		return nil, nil, model.Errorf(model.Forbidden, "only a person who could make this write may see its plan and approve it: %s", err)
+		return nil, nil, model.Errorf(model.Forbidden,
+			"only a person who could make this write may see its plan and approve it: %s", err)
 	}
 	if err != nil {
 		return nil, nil, err
@@ -163,7 +172,8 @@ func reviewToApprove(c *call) error {
 func (c *call) requestToApprove(r state.Reader, at scope) (*model.StoredRequestRow, error) {
 	row, err := c.visibleRequest(r, at)
 	if err == nil && !at.mayAtRequest(row, auth.Operate) {
-		return nil, model.Errorf(model.Forbidden, "your groups do not allow changes in all environments whose gates hold this request")
+		return nil, model.Errorf(model.Forbidden,
+			"your groups do not allow changes in all environments whose gates hold this request")
 	}
 	return row, err
 }
@@ -180,7 +190,8 @@ func approveRequest(c *call, tx *state.Tx, at scope) (any, error) {
 	return c.describeRequest(tx, at, row), nil
 }
 
-// runApproved runs an approved request if it is due, and returns its document. The leader does the same, in case this node fails.
+// runApproved runs an approved request if it is due, and returns its document. The leader does the same, in case this
+// node fails.
 func runApproved(c *call) (any, error) {
 	ctx := c.req.Context()
 	for tried := false; ; tried = true {
@@ -202,7 +213,8 @@ func runApproved(c *call) (any, error) {
 			return c.describeRequest(view, at, row), nil
 		}
 		if err := c.srv.runStored(ctx, view, row); err != nil {
-			return nil, model.Errorf(model.Unknown, "the request is approved, but it is not known yet whether it has run: see muster rollout requests %s", row.ID)
+			return nil, model.Errorf(model.Unknown,
+				"the request is approved, but it is not known yet whether it has run: see muster rollout requests %s", row.ID)
 		}
 	}
 }
@@ -235,17 +247,26 @@ func withdrawRequest(c *call, tx *state.Tx, at scope) (any, error) {
 	return c.endRequest(tx, at, row, model.RequestWithdrawn, "")
 }
 
-func (c *call) endRequest(tx *state.Tx, at scope, row *model.StoredRequestRow, result model.RequestState, why string) (any, error) {
+func (c *call) endRequest(
+	tx *state.Tx, at scope, row *model.StoredRequestRow, result model.RequestState, why string,
+) (any, error) {
 	row, err := gate.End(tx, row.Key(), result, why)
 	if err != nil {
 		return nil, err
 	}
-	c.summary = fmt.Sprintf("request %s of %s was %s: %s", row.ID, row.Actor.Name, cmp.Or(why, string(result)), row.Description)
+	c.summary = fmt.Sprintf("request %s of %s was %s: %s",
+		row.ID, row.Actor.Name, cmp.Or(why, string(result)), row.Description)
 	return c.describeRequest(tx, at, row), nil
 }
 
 // asCall calls f with the call that a stored write would be if a caller sent it now.
-func (s *Server) asCall(ctx context.Context, view *state.View, row *model.StoredRequestRow, who caller, f func(*call) error) error {
+func (s *Server) asCall(
+	ctx context.Context,
+	view *state.View,
+	row *model.StoredRequestRow,
+	who caller,
+	f func(*call) error,
+) error {
 	c := &call{srv: s, caller: who, outcome: outcome{header: http.Header{}}, held: &held{}, gates: gating{stored: row}}
 	path := s.cfg.Root
 	for _, seg := range row.Write.Path {
@@ -296,12 +317,16 @@ func (c *call) loadBody(view *state.View, row *model.StoredRequestRow) error {
 	return nil
 }
 
-// runStored makes the write of a request that is due, with the present rights of its actor. It records the result, and returns only errors of
-// the store. Any number of nodes may call it at once, since the transaction of the write also ends the request.
+// runStored makes the write of a request that is due, with the present rights of its actor. It records the result, and
+// returns only errors of the store. Any number of nodes may call it at once, since the transaction of the write also
+// ends the request.
 func (s *Server) runStored(ctx context.Context, view *state.View, row *model.StoredRequestRow) error {
 	failed := error(model.Errorf(model.Forbidden, "%s no longer exists, or has expired", row.Actor.Name))
 	if who, ok := callerOfActor(view, row.Actor); ok {
-		failed = s.asCall(ctx, view, row, who, func(c *call) error { _, err := c.runWrite(view); return err })
+		failed = s.asCall(ctx, view, row, who, func(c *call) error {
+			_, err := c.runWrite(view)
+			return err
+		})
 	}
 	if failed == nil || ctx.Err() != nil {
 		return ctx.Err()
@@ -318,7 +343,8 @@ func (s *Server) runStored(ctx context.Context, view *state.View, row *model.Sto
 	})
 }
 
-// RunStoredRequests runs stored requests when they are due, and ends those that are too old, until ctx ends. It is a duty of the leader.
+// RunStoredRequests runs stored requests when they are due, and ends those that are too old, until ctx ends. It is a
+// duty of the leader.
 func (s *Server) RunStoredRequests(ctx context.Context) {
 	slow := &limits.Background{}
 	defer slow.Wait()
@@ -336,8 +362,11 @@ func (s *Server) RunStoredRequests(ctx context.Context) {
 	}
 }
 
-// stepStored serves one request of each organization, and returns how long there is nothing to do unless something in ws changes.
-func (s *Server) stepStored(ctx context.Context, ws *state.WatchSet, slow *limits.Background) (idle time.Duration, err error) {
+// stepStored serves one request of each organization, and returns how long there is nothing to do unless something in
+// ws changes.
+func (s *Server) stepStored(
+	ctx context.Context, ws *state.WatchSet, slow *limits.Background,
+) (idle time.Duration, err error) {
 	view, err := s.cfg.Store.View(ctx)
 	if err != nil {
 		return 0, err
@@ -354,7 +383,10 @@ func (s *Server) stepStored(ctx context.Context, ws *state.WatchSet, slow *limit
 			if gate.IsDue(view, row) {
 				return s.runStored(ctx, view, row)
 			}
-			return s.cfg.Store.Update(ctx, func(tx *state.Tx) error { tx.SetActor(""); return gate.Expire(tx, row.Key()) })
+			return s.cfg.Store.Update(ctx, func(tx *state.Tx) error {
+				tx.SetActor("")
+				return gate.Expire(tx, row.Key())
+			})
 		})
 		if !errors.Is(failed, limits.ErrPending) {
 			err = errors.Join(err, failed)

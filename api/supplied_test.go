@@ -13,7 +13,9 @@ func TestListOfHostsNeedsTheRightToReadThem(t *testing.T) {
 		{"POST", inAcme + "/environments/", `{"name": "Hidden"}`, 201, ""},
 		{"POST", inAcme + "/roles/", `{"name": "unseen", "q": "label.a:b"}`, 201, ""},
 	})
-	for _, selector := range []string{"*", "env:Hidden", "env:Dev,Hidden", "env:Dev or label.a:b", "-env:Dev", "env:*", "env:Hiden", "env:Dev role:unsen"} {
+	for _, selector := range []string{
+		"*", "env:Hidden", "env:Dev,Hidden", "env:Dev or label.a:b", "-env:Dev", "env:*", "env:Hiden", "env:Dev role:unsen",
+	} {
 		a := s.act("dev", "POST", web1+"/settings/?dry_run=true", `{"key": "k", "hosts": "`+selector+`"}`)
 		if a.status != 403 || strings.Contains(a.body, "Hidden") || strings.Contains(a.body, "unseen") {
 			t.Errorf("%s: %d %s", selector, a.status, a.body)
@@ -42,11 +44,13 @@ func TestValueBesideHostsOrSealedIsRefused(t *testing.T) {
 	newSite(t).seed().play([]exchange{
 		{"POST", at, `{"key": "k", "value": "mine", "hosts": "*"}`, 400, "leave out hosts"},
 		{"POST", at, `{"key": "k", "value": "mine", ` + sealed + `}`, 400, "keep one"},
-		{"POST", inAcme + "/environments/", `{"name": "E", "settings": [{"key": "k", "value": [], "hosts": "*"}]}`, 400, "leave out hosts"},
+		{"POST", inAcme + "/environments/", `{"name": "E", "settings": [{"key": "k", "value": [], "hosts": "*"}]}`,
+			400, "leave out hosts"},
 		{"POST", at, `{"key": "k", "hosts": "label.a:b"}`, 201, `"value":[]`},
 		{"PUT", at + "k", `{"value": "mine", "hosts": "label.a:c"}`, 400, "leave out hosts"},
 		{"PUT", at + "k", `{"value": "mine", ` + sealed + `}`, 400, "keep one"},
-		{"PUT", at, `{"newOrUpdatedSettings": [{"key": "k", "value": "mine", "hosts": "label.a:b"}]}`, 400, "leave out hosts"},
+		{"PUT", at, `{"newOrUpdatedSettings": [{"key": "k", "value": "mine", "hosts": "label.a:b"}]}`,
+			400, "leave out hosts"},
 		// These repeat a response.
 		{"PUT", at + "k", `{"value": [], "hosts": "label.a:c"}`, 200, "label.a:c"},
 		{"PUT", at + "k", `{"value": [{"name": "gone"}], "hosts": "label.a:d", "version": 1}`, 200, "label.a:d"},

@@ -31,7 +31,9 @@ type part struct {
 }
 
 // withTemplated calls f with the application, platform or distribution that the path names.
-func withTemplated[R state.Reader](f func(c *call, r R, of part) (any, error)) func(c *call, r R, at scope) (any, error) {
+func withTemplated[R state.Reader](
+	f func(c *call, r R, of part) (any, error),
+) func(c *call, r R, at scope) (any, error) {
 	return func(c *call, r R, at scope) (any, error) {
 		k, err := c.templated(r, at)
 		if err != nil {
@@ -43,9 +45,15 @@ func withTemplated[R state.Reader](f func(c *call, r R, of part) (any, error)) f
 
 func platformEndpoints() map[string]endpoint {
 	all := objects[model.PlatformRow, model.Platform, *model.PlatformRow]{
-		read: auth.Read, change: auth.Design, secrets: marksSecrets, doc: platformDoc,
-		create: createPlatform,
-		update: updated(orchestrate.UpdatePlatform), remove: orchestrate.DeletePlatform, copying: auth.ReadSecret, clone: orchestrate.ClonePlatform,
+		read:    auth.Read,
+		change:  auth.Design,
+		secrets: marksSecrets,
+		doc:     platformDoc,
+		create:  createPlatform,
+		update:  updated(orchestrate.UpdatePlatform),
+		remove:  orchestrate.DeletePlatform,
+		copying: auth.ReadSecret,
+		clone:   orchestrate.ClonePlatform,
 	}.endpoints()
 	create := all["platforms.create"]
 	create.prepare = testPlatform
@@ -73,17 +81,21 @@ func imageEndpoints() map[string]endpoint {
 				return nil, err
 			}
 			if err != nil {
-				return nil, &model.Error{Code: model.Conflict, Messages: []string{"the platform's images cannot be listed: " + err.Error()}}
+				return nil, &model.Error{
+					Code:     model.Conflict,
+					Messages: []string{"the platform's images cannot be listed: " + err.Error()},
+				}
 			}
 			return list(images), nil
 		}),
-		"platforms.driver.image_parameters.show": reading(auth.Read, noSecrets, func(c *call, r state.Reader, at scope) (any, error) {
-			row, err := namedPlatform(c, r, at)
-			if err != nil {
-				return nil, err
-			}
-			return list(c.srv.cfg.Machines.ImageParameters(row.Document.Driver.ClassName)), nil
-		}),
+		"platforms.driver.image_parameters.show": reading(auth.Read, noSecrets,
+			func(c *call, r state.Reader, at scope) (any, error) {
+				row, err := namedPlatform(c, r, at)
+				if err != nil {
+					return nil, err
+				}
+				return list(c.srv.cfg.Machines.ImageParameters(row.Document.Driver.ClassName)), nil
+			}),
 	}
 }
 
@@ -99,44 +111,58 @@ func platformDoc(c *call, r state.Reader, at scope, row *model.PlatformRow) mode
 
 func distributionEndpoints() map[string]endpoint {
 	return objects[model.DistributionRow, model.Distribution, *model.DistributionRow]{
-		read: auth.Read, change: auth.Design, secrets: marksSecrets,
+		read:    auth.Read,
+		change:  auth.Design,
+		secrets: marksSecrets,
 		doc: func(c *call, r state.Reader, at scope, row *model.DistributionRow) model.Distribution {
 			return document.Distribution(r, row, c.show(at.role))
 		},
-		create: createDistribution,
-		update: updated(orchestrate.UpdateDistribution), remove: orchestrate.DeleteDistribution,
-		copying: auth.ReadSecret, clone: orchestrate.CloneDistribution, lock: orchestrate.LockDistribution,
+		create:  createDistribution,
+		update:  updated(orchestrate.UpdateDistribution),
+		remove:  orchestrate.DeleteDistribution,
+		copying: auth.ReadSecret,
+		clone:   orchestrate.CloneDistribution,
+		lock:    orchestrate.LockDistribution,
 	}.endpoints()
 }
 
 func flavorEndpoints() map[string]endpoint {
 	return map[string]endpoint{
-		"flavors.list": {secrets: noSecrets, read: func(*call, state.Reader, scope) (any, error) {
-			return list(model.Flavors()), nil
-		}},
-		"flavors.show": {secrets: noSecrets, read: func(c *call, _ state.Reader, _ scope) (any, error) {
-			f, ok := model.FlavorNamed(c.params["flavor"])
-			if !ok {
-				return nil, model.Errorf(model.NotFound, "there is no flavor %q: choose one of %s", c.params["flavor"], model.FlavorNames())
-			}
-			return f, nil
-		}},
+		"flavors.list": {
+			secrets: noSecrets,
+			read: func(*call, state.Reader, scope) (any, error) {
+				return list(model.Flavors()), nil
+			},
+		},
+		"flavors.show": {
+			secrets: noSecrets,
+			read: func(c *call, _ state.Reader, _ scope) (any, error) {
+				f, ok := model.FlavorNamed(c.params["flavor"])
+				if !ok {
+					return nil, model.Errorf(model.NotFound, "there is no flavor %q: choose one of %s",
+						c.params["flavor"], model.FlavorNames())
+				}
+				return f, nil
+			},
+		},
 	}
 }
 
 // attachmentEndpoints returns the endpoints of a host's platform and distribution.
 func attachmentEndpoints() map[string]endpoint {
 	all := attachment[model.PlatformContextRow, model.PlatformRow, model.PlatformContext]{
-		lookup.PlatformOf, orchestrate.SetPlatform, orchestrate.DetachPlatform, document.PlatformContext, plan.RenderPlatformFile,
+		lookup.PlatformOf, orchestrate.SetPlatform, orchestrate.DetachPlatform,
+		document.PlatformContext, plan.RenderPlatformFile,
 	}.endpoints("host.platform")
 	maps.Copy(all, attachment[model.DistributionContextRow, model.DistributionRow, model.DistributionContext]{
-		lookup.DistributionOf, orchestrate.SetDistribution, orchestrate.DetachDistribution, document.DistributionContext, plan.RenderDistributionFile,
+		lookup.DistributionOf, orchestrate.SetDistribution, orchestrate.DetachDistribution,
+		document.DistributionContext, plan.RenderDistributionFile,
 	}.endpoints("host.distribution"))
 	return all
 }
 
-// attachment describes the endpoints of an object that a host has one of. T is the attachment's row, Of the object's row, and D
-// the document.
+// attachment describes the endpoints of an object that a host has one of. T is the attachment's row, Of the object's
+// row, and D the document.
 type attachment[T, Of, D any] struct {
 	find   func(r state.Reader, orgID, hostID string) (*T, *Of, error)
 	set    func(tx *state.Tx, orgID, hostID string, doc D) (*T, error)
@@ -154,13 +180,14 @@ func (a attachment[T, Of, D]) endpoints(route string) map[string]endpoint {
 			}
 			return a.doc(r, row, c.show(at.role)), nil
 		}),
-		route + ".set": changing(auth.Operate, marksSecrets, withBody(func(c *call, tx *state.Tx, at scope, doc D) (any, error) {
-			row, err := a.set(tx, at.org.ID, at.host.ID, doc)
-			if err != nil {
-				return nil, err
-			}
-			return a.doc(tx, row, c.show(at.role)), nil
-		})),
+		route + ".set": changing(auth.Operate, marksSecrets,
+			withBody(func(c *call, tx *state.Tx, at scope, doc D) (any, error) {
+				row, err := a.set(tx, at.org.ID, at.host.ID, doc)
+				if err != nil {
+					return nil, err
+				}
+				return a.doc(tx, row, c.show(at.role)), nil
+			})),
 		route + ".delete": acting(auth.Operate, noSecrets, func(_ *call, tx *state.Tx, at scope) (any, error) {
 			return nil, a.detach(tx, at.org.ID, at.host.ID)
 		}),

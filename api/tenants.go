@@ -25,20 +25,30 @@ const usualDays = 31
 func tenantEndpoints() map[string]endpoint {
 	return map[string]endpoint{
 		"suspensions.set": {site: true, body: objectBody, secrets: noSecrets, overQuota: true, write: withBody(suspend)},
-		"suspensions.delete": {site: true, secrets: noSecrets, overQuota: true, write: func(c *call, tx *state.Tx, _ scope) (any, error) {
-			o, err := lookup.OrganizationByName(tx, c.params["name"])
-			if err != nil {
-				return nil, err
-			}
-			c.summary = "resumed organizations/" + o.Name
-			return nil, orchestrate.Resume(tx, o)
-		}},
-		"usage.list": {site: true, secrets: noSecrets, read: reportUsage(func(c *call, r state.Reader, _ scope, p usage.Period) ([]model.Usage, error) {
-			return usage.All(r, c.query.Get("organization"), p)
-		})},
-		"organizations.usage.list": reading(auth.Manage, noSecrets, reportUsage(func(_ *call, r state.Reader, at scope, p usage.Period) ([]model.Usage, error) {
-			return usage.Of(r, at.org.ID, p), nil
-		})),
+		"suspensions.delete": {
+			site:      true,
+			secrets:   noSecrets,
+			overQuota: true,
+			write: func(c *call, tx *state.Tx, _ scope) (any, error) {
+				o, err := lookup.OrganizationByName(tx, c.params["name"])
+				if err != nil {
+					return nil, err
+				}
+				c.summary = "resumed organizations/" + o.Name
+				return nil, orchestrate.Resume(tx, o)
+			},
+		},
+		"usage.list": {
+			site:    true,
+			secrets: noSecrets,
+			read: reportUsage(func(c *call, r state.Reader, _ scope, p usage.Period) ([]model.Usage, error) {
+				return usage.All(r, c.query.Get("organization"), p)
+			}),
+		},
+		"organizations.usage.list": reading(auth.Manage, noSecrets,
+			reportUsage(func(_ *call, r state.Reader, at scope, p usage.Period) ([]model.Usage, error) {
+				return usage.Of(r, at.org.ID, p), nil
+			})),
 	}
 }
 
@@ -51,7 +61,8 @@ func suspend(c *call, tx *state.Tx, _ scope, doc model.Suspension) (any, error) 
 	return orchestrate.Suspend(tx, o, doc.Reason)
 }
 
-// checkNotSuspended returns Forbidden with the reason if an organization is suspended. Call it only for callers who may see the organization.
+// checkNotSuspended returns Forbidden with the reason if an organization is suspended. Call it only for callers who may
+// see the organization.
 func (c *call) checkNotSuspended(o *model.OrganizationRow) error {
 	if o.Suspended == nil || (c.endpoint.whileSuspended && c.caller.admin()) {
 		return nil
@@ -125,7 +136,8 @@ func (c *call) period(now time.Time) (p usage.Period, err error) {
 	return p, err
 }
 
-// formulaStart matches what a spreadsheet would run as a formula. In many languages, it also begins a cell at a semicolon.
+// formulaStart matches what a spreadsheet would run as a formula. In many languages, it also begins a cell at a
+// semicolon.
 var formulaStart = regexp.MustCompile(`(^|;)([ "]*[=+@-])`)
 
 // usageCSV returns usage as CSV, with the names of its JSON fields as the heading.

@@ -33,14 +33,21 @@ func TestEveryRouteOfASuspendedOrganizationIsRefused(t *testing.T) {
 	t.Parallel()
 	w := newTwoOrganizations(t)
 	var key model.ApplicationKey
-	w.call(w.admin, client.Op{Name: "applicationkeys.create", Params: map[string]string{"org": "acme"}, Body: map[string]any{"name": "all", "method": "TOKEN", "group": "admin"}}, &key)
+	w.call(w.admin, client.Op{
+		Name:   "applicationkeys.create",
+		Params: map[string]string{"org": "acme"},
+		Body:   map[string]any{"name": "all", "method": "TOKEN", "group": "admin"},
+	}, &key)
 	w.used("acme", "all", key.Token)
 	w.join("nogroup", "admin", "acme")
 	members := []testCaller{
 		{role: "user", headers: []string{"Authorization", basicAuth("nogroup", callerPassword)}},
 		{role: "key", headers: []string{spec.HeaderAppKey, key.Token}},
 	}
-	rival := testCaller{role: "rival", headers: []string{"Authorization", basicAuth("r-organization-admin", callerPassword)}}
+	rival := testCaller{
+		role:    "rival",
+		headers: []string{"Authorization", basicAuth("r-organization-admin", callerPassword)},
+	}
 	w.suspendAcme()
 	before := w.db.Local().Index()
 	for i, r := range spec.Routes() {
@@ -72,11 +79,13 @@ func TestEveryRouteOfASuspendedOrganizationIsRefused(t *testing.T) {
 	for _, path := range []string{"/organizations/", "/account"} {
 		own := w.ask(members[0], "GET", path, "").Body.String()
 		other := w.ask(rival, "GET", path, "").Body.String()
-		if !strings.Contains(own, "invoice 7") || strings.Contains(own, "secretKey") || strings.Contains(own, "Dev") || strings.Contains(own, "manage") || strings.Contains(other, "invoice") {
+		if !strings.Contains(own, "invoice 7") || strings.Contains(own, "secretKey") || strings.Contains(own, "Dev") ||
+			strings.Contains(own, "manage") || strings.Contains(other, "invoice") {
 			t.Errorf("%s: a member gets %s, another tenant %s", path, own, other)
 		}
 	}
-	if a := w.ask(rival, "POST", "/organizations/rival/settings/", `{"key": "k", "value": 1}`); a.Code != http.StatusCreated {
+	if a := w.ask(rival, "POST", "/organizations/rival/settings/",
+		`{"key": "k", "value": 1}`); a.Code != http.StatusCreated {
 		t.Errorf("another organization: %d %s", a.Code, a.Body)
 	}
 }
@@ -87,7 +96,8 @@ func TestOnlyTheSiteSuspendsAndResumes(t *testing.T) {
 	s.user("olga", "admin", "acme")
 	olga := []string{"Authorization", basicAuth("olga", "olga-password")}
 	create := func() answer {
-		return s.raw("POST", inAcme+"/environments/", `{"name": "New"}`, spec.HeaderIdempotencyKey, "a-key-that-is-long-enough")
+		return s.raw("POST", inAcme+"/environments/", `{"name": "New"}`,
+			spec.HeaderIdempotencyKey, "a-key-that-is-long-enough")
 	}
 	created := create()
 	s.play([]exchange{
@@ -146,14 +156,16 @@ func TestSuspensionEndsStreamsWaitsAndFakeConsoles(t *testing.T) {
 	s.machine("vm", model.InstanceRunning)
 	ctx, cancel := context.WithTimeout(t.Context(), 2*time.Minute)
 	defer cancel()
-	vnc, _, err := websocket.Dial(ctx, s.url+installed+"/machine/vnc/ws", &websocket.DialOptions{HTTPHeader: http.Header{"Authorization": {basicAuth("admin", adminPassword)}}})
+	vnc, _, err := websocket.Dial(ctx, s.url+installed+"/machine/vnc/ws",
+		&websocket.DialOptions{HTTPHeader: http.Header{"Authorization": {basicAuth("admin", adminPassword)}}})
 	if err != nil {
 		t.Fatal(err)
 	}
 	defer vnc.CloseNow()
 	at := s.raw("GET", web1, "").at()
 	waits := []<-chan answer{
-		s.later("GET", web1+"?wait=5m&index="+at, ""), s.later("GET", acmeEvents+"?wait=5m&after=now", ""), s.later("GET", installed+"/machine/console?wait=5m", ""),
+		s.later("GET", web1+"?wait=5m&index="+at, ""), s.later("GET", acmeEvents+"?wait=5m&after=now", ""),
+		s.later("GET", installed+"/machine/console?wait=5m", ""),
 	}
 	<-consoles.asked
 	suspended := false
@@ -187,10 +199,14 @@ func TestSuspensionDefersLinksAndInvitationsButNotAnInstallation(t *testing.T) {
 	t.Parallel()
 	s := newInstallation(t, "", "answers")
 	var link struct{ URL string }
-	s.call(s.admin, client.Op{Name: "host.distribution.files.link.show", Params: map[string]string{"org": "acme", "env": "Dev", "host": "vm", "file": "ks"}}, &link)
+	s.call(s.admin, client.Op{
+		Name:   "host.distribution.files.link.show",
+		Params: map[string]string{"org": "acme", "env": "Dev", "host": "vm", "file": "ks"},
+	}, &link)
 	s.user("olga", "admin", "acme")
 	s.play([]exchange{{"POST", "/users/", `{"username": "ivy", "password": "a long password"}`, 201, ""}})
-	s.raw("PUT", inAcme+"/groups/users", `{"users": [{"username": "ivy"}]}`, "Authorization", basicAuth("olga", "olga-password"))
+	s.raw("PUT", inAcme+"/groups/users", `{"users": [{"username": "ivy"}]}`,
+		"Authorization", basicAuth("olga", "olga-password"))
 	use := func(want int) {
 		t.Helper()
 		for _, a := range []answer{
@@ -223,17 +239,24 @@ func TestUsageIsForAdministratorsOfTheOrganizationAndTheSite(t *testing.T) {
 		user, path string
 		status     int
 	}{{"olga", inAcme + "/usage/", 200}, {"olga", "/usage/?organization=acme", 403}, {"uwe", inAcme + "/usage/", 403}} {
-		if a := s.raw("GET", c.path, "", "Authorization", basicAuth(c.user, c.user+"-password")); a.status != c.status || strings.Contains(a.body, "1+1") {
+		if a := s.raw("GET", c.path, "", "Authorization", basicAuth(c.user, c.user+"-password")); a.status != c.status ||
+			strings.Contains(a.body, "1+1") {
 			t.Errorf("%s as %s: %d %s", c.path, c.user, a.status, a.body)
 		}
 	}
 	var days spec.List[model.Usage]
-	if err := json.Unmarshal([]byte(s.raw("GET", inAcme+"/usage/", "").body), &days); err != nil || days.Count == 0 || days.Items[0].PeakHosts != 1 {
+	if err := json.Unmarshal([]byte(s.raw("GET", inAcme+"/usage/", "").body), &days); err != nil ||
+		days.Count == 0 || days.Items[0].PeakHosts != 1 {
 		t.Fatalf("%+v, %v", days, err)
 	}
 	d := days.Items[0]
 	a := s.raw("GET", "/usage/?to="+d.Day, "", "Accept", spec.MediaCSV)
-	for _, want := range []string{"day,organization,uuid,deleted,hostHours,peakHosts,changes,bytes\n", d.Day + ",acme," + d.UUID + ",false,", fmt.Sprintf(",1,0,%d\n", d.Bytes), `,"'=1+1, ""x"";'=2",`} {
+	for _, want := range []string{
+		"day,organization,uuid,deleted,hostHours,peakHosts,changes,bytes\n",
+		d.Day + ",acme," + d.UUID + ",false,",
+		fmt.Sprintf(",1,0,%d\n", d.Bytes),
+		`,"'=1+1, ""x"";'=2",`,
+	} {
 		if !strings.Contains(a.body, want) || !strings.HasPrefix(a.header.Get("Content-Type"), spec.MediaCSV) {
 			t.Errorf("%q lacks %q", a.body, want)
 		}

@@ -155,8 +155,8 @@ func (t *terminal) relayInput(ctx context.Context, sh *shell) {
 	}
 }
 
-// relayOutput sends output no faster than the page shows it, since a browser would buffer all of it. Once open has ended, it sends
-// the rest at once.
+// relayOutput sends output no faster than the page shows it, since a browser would buffer all of it. Once open has
+// ended, it sends the rest at once.
 func (t *terminal) relayOutput(ctx, open context.Context, output io.Reader) {
 	buffer := make([]byte, 16<<10)
 	for {
@@ -186,7 +186,8 @@ type shell struct {
 	output io.Reader
 }
 
-// startShell fails unless the machine proves that it has the host key of the session. Closing the session frees all that it has started.
+// startShell fails unless the machine proves that it has the host key of the session. Closing the session frees all
+// that it has started.
 func startShell(session *hostSession, account string, size terminalRequest) (*shell, error) {
 	config := &ssh.ClientConfig{User: account, HostKeyCallback: ssh.FixedHostKey(session.HostKey)}
 	conn, channels, requests, err := ssh.NewClientConn(session, "", config)

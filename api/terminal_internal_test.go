@@ -44,13 +44,16 @@ func TestTerminalRefusesMachineWithAnotherHostKey(t *testing.T) {
 	}
 	defer conn.Close()
 	session := &hostSession{SessionConn: sessionWithoutReason{conn}, HostKey: keys[1].PublicKey()}
-	if _, err := startShell(session, "root", terminalRequest{Columns: 80, Rows: 24}); err == nil || !strings.Contains(err.Error(), "host key mismatch") {
+	if _, err := startShell(session, "root", terminalRequest{Columns: 80, Rows: 24}); err == nil ||
+		!strings.Contains(err.Error(), "host key mismatch") {
 		t.Errorf("got %v, want a mismatch of the host key", err)
 	}
 }
 
 func FuzzTerminalRequest(f *testing.F) {
-	for _, seed := range []string{`{"columns":80,"rows":24}`, `{"shown":true}`, `{"columns":1001,"rows":1}`, `{"columns":1,"rows":-1}`, `null`} {
+	for _, seed := range []string{
+		`{"columns":80,"rows":24}`, `{"shown":true}`, `{"columns":1001,"rows":1}`, `{"columns":1,"rows":-1}`, `null`,
+	} {
 		f.Add([]byte(seed))
 	}
 	f.Fuzz(func(t *testing.T, message []byte) {

@@ -36,7 +36,9 @@ func showTimeline(c *call, r state.Reader, at scope) (any, error) {
 	if err != nil {
 		return nil, err
 	}
-	kinds := []string{spec.TimelineProvisioning, spec.TimelineEdit, spec.TimelineChange, spec.TimelineDrift, spec.TimelineNotice}
+	kinds := []string{
+		spec.TimelineProvisioning, spec.TimelineEdit, spec.TimelineChange, spec.TimelineDrift, spec.TimelineNotice,
+	}
 	if q.kind != "" && !slices.Contains(kinds, q.kind) {
 		return nil, model.Errorf(model.Invalid, "kind is %.40q: give one of %s", q.kind, strings.Join(kinds, ", "))
 	}
@@ -89,7 +91,8 @@ func (t *timeline) addEdits() {
 	t.scan(auditLog(t.at), func(l state.LogRecord) {
 		rec, err := model.DecodeAudit(l.Data)
 		ro := rollouts[rec.Request]
-		if err != nil || rec.Read || (rec.HostID != t.at.host.ID && (ro == nil || ro.Action != nil)) || !filter.may(rec.EnvID, rec.HostID) {
+		if err != nil || rec.Read || (rec.HostID != t.at.host.ID && (ro == nil || ro.Action != nil)) ||
+			!filter.may(rec.EnvID, rec.HostID) {
 			return
 		}
 		if strings.HasPrefix(rec.Message, installerAudit) { // its reports are entries of the provisioning
@@ -139,7 +142,13 @@ func (t *timeline) eachRollout(f func(*model.RolloutRow, *model.RolloutHostRow))
 func (t *timeline) addActions() {
 	t.eachRollout(func(ro *model.RolloutRow, row *model.RolloutHostRow) {
 		if ro.Action != nil && !row.Started.IsZero() {
-			t.add(ro.Created, spec.TimelineEntry{Kind: spec.TimelineEdit, Actor: ro.Actor, Message: ro.Title + " (on a selection)", Result: string(row.State), Rollout: ro.ID})
+			t.add(ro.Created, spec.TimelineEntry{
+				Kind:    spec.TimelineEdit,
+				Actor:   ro.Actor,
+				Message: ro.Title + " (on a selection)",
+				Result:  string(row.State),
+				Rollout: ro.ID,
+			})
 		}
 	})
 }
@@ -147,8 +156,13 @@ func (t *timeline) addActions() {
 func (t *timeline) addMachine(machine *model.MachineTimeline) {
 	for _, e := range machine.Entries {
 		t.add(e.Start, spec.TimelineEntry{
-			Kind: spec.TimelineProvisioning, Message: strings.TrimSuffix(e.Step+": "+e.Text, ": "), Actor: e.Actor, Result: string(e.Result),
-			Millis: e.Millis, Step: e.Step, Attempt: e.Attempt,
+			Kind:    spec.TimelineProvisioning,
+			Message: strings.TrimSuffix(e.Step+": "+e.Text, ": "),
+			Actor:   e.Actor,
+			Result:  string(e.Result),
+			Millis:  e.Millis,
+			Step:    e.Step,
+			Attempt: e.Attempt,
 		})
 	}
 }
@@ -193,11 +207,13 @@ func (t *timeline) failure(c *model.Change) string {
 	return ""
 }
 
-// addNotices adds the host's lines of the notification log, such as drift that came and went. Changes have entries of their own.
+// addNotices adds the host's lines of the notification log, such as drift that came and went. Changes have entries of
+// their own.
 func (t *timeline) addNotices() {
 	t.scan(model.NotificationLogOf(t.at.org.ID), func(l state.LogRecord) {
 		var rec model.LogRecord
-		if !bytes.Contains(l.Data, []byte(t.at.host.ID)) || json.Unmarshal(l.Data, &rec) != nil || rec.HostID != t.at.host.ID {
+		if !bytes.Contains(l.Data, []byte(t.at.host.ID)) ||
+			json.Unmarshal(l.Data, &rec) != nil || rec.HostID != t.at.host.ID {
 			return
 		}
 		_, text, _ := strings.Cut(rec.Message, ": ") // after the name of the host

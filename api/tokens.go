@@ -45,7 +45,8 @@ func enrollEndpoints() map[string]endpoint {
 		"enrolltokens.delete": acting(auth.Manage, noSecrets, func(c *call, tx *state.Tx, at scope) (any, error) {
 			t, ok := state.Get[model.EnrollToken](tx, c.params["id"])
 			if !ok || t.EnvID != at.env.ID {
-				return nil, model.Errorf(model.NotFound, "there is no enrollment token %q in environment %q", c.params["id"], at.env.Name)
+				return nil, model.Errorf(model.NotFound, "there is no enrollment token %q in environment %q",
+					c.params["id"], at.env.Name)
 			}
 			state.Delete[model.EnrollToken](tx, t.ID)
 			return nil, nil
@@ -102,8 +103,16 @@ func (c *call) newEnrollToken(r state.Reader, at scope, row *model.EnrollToken, 
 }
 
 func enrollToken(r state.Reader, at scope, t *model.EnrollToken) spec.EnrollToken {
-	doc := spec.EnrollToken{ID: t.ID, Organization: at.org.Name, Environment: at.env.Name, Uses: t.Uses, Used: t.Used,
-		Expires: model.FormatTime(t.Expires), Labels: t.Labels, TakeOver: t.TakeOver}
+	doc := spec.EnrollToken{
+		ID:           t.ID,
+		Organization: at.org.Name,
+		Environment:  at.env.Name,
+		Uses:         t.Uses,
+		Used:         t.Used,
+		Expires:      model.FormatTime(t.Expires),
+		Labels:       t.Labels,
+		TakeOver:     t.TakeOver,
+	}
 	if t.HostID != "" {
 		doc.Host = "(deleted or moved)"
 		if h, ok := state.Get[model.HostRow](r, t.HostID); ok && h.EnvID() == at.env.ID {

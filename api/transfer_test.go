@@ -70,25 +70,33 @@ func (s *site) seedAll(hosts int) {
 	s.t.Helper()
 	s.seed().seedTypes().seedRoutes("acme", "Dev", "web1", "web")
 	big := strings.Repeat("a line of a large file\n", 30_000) + "${port}\n"
-	a := s.raw("POST", inAcme+"/applications/web/files/site.conf/content", "--B\r\nContent-Disposition: form-data; name=\"file\"; filename=\"x\"\r\n\r\n"+big+"\r\n--B--\r\n",
+	a := s.raw("POST", inAcme+"/applications/web/files/site.conf/content",
+		"--B\r\nContent-Disposition: form-data; name=\"file\"; filename=\"x\"\r\n\r\n"+big+"\r\n--B--\r\n",
 		"Content-Type", "multipart/form-data; boundary=B")
 	if a.status != 200 {
 		s.t.Fatalf("upload: %d %s", a.status, a.body)
 	}
 	s.play([]exchange{
-		{"POST", inAcme + "/settings/", `{"key": "linked", "link": "organizations/acme/environments/Dev/settings/port", "value": null}`, 201, ""},
-		{"POST", inAcme + "/settings/", `{"key": "hidden", "value": {"deep": ["s3cret-of-acme"]}, "schema": {"type": "object", "secret": true}}`, 201, ""},
+		{"POST", inAcme + "/settings/",
+			`{"key": "linked", "link": "organizations/acme/environments/Dev/settings/port", "value": null}`, 201, ""},
+		{"POST", inAcme + "/settings/",
+			`{"key": "hidden", "value": {"deep": ["s3cret-of-acme"]}, "schema": {"type": "object", "secret": true}}`, 201, ""},
 		{"POST", inAcme + "/settings/", `{"key": "big number", "value": 12345678901234567890.5}`, 201, ""},
 		{"POST", inAcme + "/distributions/os/settings/", `{"key": "of a locked one", "value": 1}`, 201, ""},
 		{"POST", inAcme + "/distributions/os/lock", "", 200, ""},
-		{"PUT", inAcme + "/environments/Dev/groups/users", `{"users": [{"username": "admin"}, {"username": "not here"}]}`, 200, ""},
+		{"PUT", inAcme + "/environments/Dev/groups/users",
+			`{"users": [{"username": "admin"}, {"username": "not here"}]}`, 200, ""},
 	})
 	s.play([]exchange{
-		{"POST", inAcme + "/jobs/", `{"name": "weekly", "enabled": false, "cron": "0 5 * * mon", "action": "START_HOST", "input": "organizations/acme/environments/Dev/hosts/web1", "custom": [1.50]}`, 201, ""},
-		{"POST", inAcme + "/jobs/", `{"name": "once", "date": "2050-01-02T03:04:05Z", "action": "NOTE", "operation": {"operation": "MAIL", "arguments": ["s3cret word"]}}`, 201, ""},
+		{"POST", inAcme + "/jobs/",
+			`{"name": "weekly", "enabled": false, "cron": "0 5 * * mon", "action": "START_HOST", "input": "organizations/acme/environments/Dev/hosts/web1", "custom": [1.50]}`, 201, ""},
+		{"POST", inAcme + "/jobs/",
+			`{"name": "once", "date": "2050-01-02T03:04:05Z", "action": "NOTE", "operation": {"operation": "MAIL", "arguments": ["s3cret word"]}}`, 201, ""},
 		{"PUT", "/quotas/acme", `{"hosts": 12345, "requestsPerSecond": 99999}`, 200, ""},
 	})
-	s.play([]exchange{{"POST", inAcme + "/environments/", `{"name": "Many (1)", "settings": [{"key": "port", "value": 82}]}`, 201, ""}})
+	s.play([]exchange{{
+		"POST", inAcme + "/environments/", `{"name": "Many (1)", "settings": [{"key": "port", "value": 82}]}`, 201, "",
+	}})
 	for first := 0; first < hosts; first += 50 { // as many as fit into a commit
 		s.update(func(tx *state.Tx) error {
 			o, err := lookup.OrganizationByName(tx, "acme")
@@ -101,8 +109,13 @@ func (s *site) seedAll(hosts int) {
 			}
 			for n := first; n < min(first+50, hosts); n++ {
 				platform := "cloud"
-				h := model.Host{Name: fmt.Sprintf("host %03d", n), Description: "d", Platform: &platform, Applications: []string{"web"},
-					Settings: []model.Setting{{Key: "number", Value: json.RawMessage(strconv.Itoa(n))}}}
+				h := model.Host{
+					Name:         fmt.Sprintf("host %03d", n),
+					Description:  "d",
+					Platform:     &platform,
+					Applications: []string{"web"},
+					Settings:     []model.Setting{{Key: "number", Value: json.RawMessage(strconv.Itoa(n))}},
+				}
 				if _, err := orchestrate.CreateHost(tx, o.ID, e.ID, h); err != nil {
 					return err
 				}
@@ -112,8 +125,8 @@ func (s *site) seedAll(hosts int) {
 	}
 }
 
-// An organization with 200 hosts is exported, imported into another cluster, and exported again. Both exports are equal except for
-// identifiers, indexes and times.
+// An organization with 200 hosts is exported, imported into another cluster, and exported again. Both exports are equal
+// except for identifiers, indexes and times.
 func TestExportImportExport(t *testing.T) {
 	longSequence(t)
 	from := newSite(t)
@@ -122,7 +135,8 @@ func TestExportImportExport(t *testing.T) {
 	file := from.export("acme", `{"passphrase": "`+passphrase+`"}`)
 	a := to.importFile(file, "", passphrase)
 	var result spec.ImportResult
-	if err := json.Unmarshal([]byte(a.body), &result); a.status != 200 || err != nil || result.Organization != "acme" || result.LeftOutCount != 0 ||
+	if err := json.Unmarshal([]byte(a.body), &result); a.status != 200 || err != nil ||
+		result.Organization != "acme" || result.LeftOutCount != 0 ||
 		result.Imported["host"] != 200 || result.Imported["context"] != 200 || result.Imported["environment"] != 2 {
 		t.Fatalf("import: %d %s", a.status, a.body)
 	}
@@ -143,17 +157,22 @@ func TestExportImportExport(t *testing.T) {
 			t.Errorf("%d rows of table %s became %d", fromRows[table], table, toRows[table])
 		}
 	}
-	for _, path := range []string{"", "/jobs/weekly", "/jobs/once", "/quota", "/environments/Dev", "/environments/Many%20%281%29/hosts/host%20042", "/applications/web", "/platforms/cloud", "/distributions/os",
-		"/roles/fronts", "/webhooks/hook", "/notifications/chat", "/applications/web/gits/site", "/hostgroups/all", "/orchestrations/roll", "/pipelines/release", "/orchestrations/roll/handlers/",
+	for _, path := range []string{
+		"", "/jobs/weekly", "/jobs/once", "/quota", "/environments/Dev", "/environments/Many%20%281%29/hosts/host%20042",
+		"/applications/web", "/platforms/cloud", "/distributions/os",
+		"/roles/fronts", "/webhooks/hook", "/notifications/chat", "/applications/web/gits/site", "/hostgroups/all",
+		"/orchestrations/roll", "/pipelines/release", "/orchestrations/roll/handlers/",
 		"/settings/", "/tree/settings/", "/applications/web/files/site.conf/content", "/applications/web/parameters/Key",
-		"/environments/Many%20%281%29/hosts/host%20042/applications/web/files/site.conf", "/environments/Dev/groups/users"} {
+		"/environments/Many%20%281%29/hosts/host%20042/applications/web/files/site.conf", "/environments/Dev/groups/users",
+	} {
 		a := from.raw("GET", inAcme+path, "")
 		b := to.raw("GET", inAcme+path, "")
 		if a.status != 200 || b.status != 200 || plainDoc(t, a.body) != plainDoc(t, b.body) {
 			t.Errorf("%s was\n%d %.500s\nand is\n%d %.500s", path, a.status, a.body, b.status, b.body)
 		}
 	}
-	if left := to.raw("GET", "/organizations/", ""); strings.Count(left.body, `"name":"acme"`) != 1 || strings.Contains(left.body, "import ") {
+	if left := to.raw("GET", "/organizations/", ""); strings.Count(left.body, `"name":"acme"`) != 1 ||
+		strings.Contains(left.body, "import ") {
 		t.Errorf("organizations: %s", left.body)
 	}
 }
@@ -167,16 +186,22 @@ func inFile() map[string]string {
 		people  = "users are the site's, and go by their names"
 	)
 	return map[string]string{
-		"organization": "", "environment": "", "host": "", "application": "", "context": "", "setting": "", "platform": "", "distribution": "",
-		"platformcontext": "", "distributioncontext": "", "hostgroup": "", "orchestration": "", "pipeline": "", "webhook": "", "notification": "", "rpmmodule": "", "git": "",
+		"organization": "", "environment": "", "host": "", "application": "", "context": "",
+		"setting": "", "platform": "", "distribution": "",
+		"platformcontext": "", "distributioncontext": "", "hostgroup": "", "orchestration": "", "pipeline": "",
+		"webhook": "", "notification": "", "rpmmodule": "", "git": "",
 		"job": "", "group": "", "quota": "", "invitation": "",
-		"machine": machine, "drift": machine, "agent": machine, "presence": machine, "agentsync": machine, "alertmark": machine, "unlisted": machine, "machinework": machine, "hypervisor": machine, "machinetimeline": machine,
+		"machine": machine, "drift": machine, "agent": machine, "presence": machine, "agentsync": machine,
+		"alertmark": machine, "unlisted": machine, "machinework": machine, "hypervisor": machine, "machinetimeline": machine,
 		"hostsession": work, "applied": work, "notapplied": work, "waiver": work, "question": work,
-		"rollout": work, "rollouthost": work, "execution": work, "pipelinerun": work, "storedrequest": work, "gateuse": work, "sitefolder": own,
-		"change": work, "changecounter": work, "order": work, "request": work, "requestmark": work, "deferredplan": work, "deferredcounter": work, "deferredprogress": work,
+		"rollout": work, "rollouthost": work, "execution": work, "pipelinerun": work,
+		"storedrequest": work, "gateuse": work, "sitefolder": own,
+		"change": work, "changecounter": work, "order": work, "request": work, "requestmark": work, "deferredplan": work,
+		"deferredcounter": work, "deferredprogress": work,
 		"role": "", "membership": work, "hoststate": work, "hostcounts": work, "usage": work, "backup": own,
 		"bus": work, "delivery": work, "webhookhealth": work, "mail": work, "eventmark": work, "filelink": work,
-		"document": machine, "facts": machine, "documenthistory": machine, "documentversion": machine, "run": work, "runanswers": work, "design": "loaded from a folder of their own",
+		"document": machine, "facts": machine, "documenthistory": machine, "documentversion": machine, "run": work,
+		"runanswers": work, "design": "loaded from a folder of their own",
 		"enrolltoken": own, "discovery": own, "applicationkey": own, "orgkey": own, "lastuse": own,
 		"user": people, "session": people, "loginkeys": people, "totp": people, "registration": people, "identity": people,
 	}
@@ -201,7 +226,10 @@ func TestExportCoversEveryTable(t *testing.T) {
 func (s *site) countRows() map[string]int {
 	s.t.Helper()
 	out := map[string]int{}
-	if err := state.Rows(s.db.Local(), func(r state.RawRow) error { out[r.Table]++; return nil }); err != nil {
+	if err := state.Rows(s.db.Local(), func(r state.RawRow) error {
+		out[r.Table]++
+		return nil
+	}); err != nil {
 		s.t.Fatal(err)
 	}
 	return out
@@ -218,7 +246,10 @@ func plainDoc(t *testing.T, body string) string {
 	strip = func(v any) any {
 		switch d := v.(type) {
 		case map[string]any:
-			for _, own := range []string{"uuid", "version", "access", "state", "sync", "reason", "failedChanges", "used", "lastRun", "lastError", "lastRollout", "lastResult", "applicationkeys", "applicationKeys"} {
+			for _, own := range []string{
+				"uuid", "version", "access", "state", "sync", "reason", "failedChanges", "used", "lastRun", "lastError",
+				"lastRollout", "lastResult", "applicationkeys", "applicationKeys",
+			} {
 				delete(d, own)
 			}
 			for k := range d {
@@ -249,7 +280,9 @@ func TestExportSealsSecrets(t *testing.T) {
 	}
 	n := 0
 	for seal, key := range map[string]string{
-		`{}`: "", `{"passphrase": "` + passphrase + `"}`: passphrase, `{"recipients": ["` + id.Recipient().String() + `"]}`: id.String(),
+		`{}`:                                   "",
+		`{"passphrase": "` + passphrase + `"}`: passphrase,
+		`{"recipients": ["` + id.Recipient().String() + `"]}`: id.String(),
 	} {
 		file := s.export("acme", seal)
 		_, contents := files(t, file)
@@ -271,13 +304,17 @@ func TestExportSealsSecrets(t *testing.T) {
 			t.Fatalf("import of %s: %d %s", seal, a.status, a.body)
 		}
 		whole := map[bool]string{true: "s3cret", false: ""}[key != ""]
-		for _, path := range []string{"/settings/hidden", "/webhooks/hook", "/notifications/chat", "/applications/web/gits/site", "/applications/web/parameters/Key", "/platforms/cloud/settings/apiKey"} {
+		for _, path := range []string{
+			"/settings/hidden", "/webhooks/hook", "/notifications/chat", "/applications/web/gits/site",
+			"/applications/web/parameters/Key", "/platforms/cloud/settings/apiKey",
+		} {
 			a := s.raw("GET", "/organizations/copy%20"+fmt.Sprint(n)+path, "")
 			if a.status != 200 || strings.Contains(a.body, "s3cret") != (whole != "") {
 				t.Errorf("%s: %s: %d %s", seal, path, a.status, a.body)
 			}
 		}
-		if key == "" && (result.LeftOutCount != 8 || !strings.Contains(strings.Join(result.LeftOut, "\n"), `jobs/once operation`) || !strings.Contains(strings.Join(result.LeftOut, "\n"), `settings/hidden`)) {
+		if key == "" && (result.LeftOutCount != 8 || !strings.Contains(strings.Join(result.LeftOut, "\n"),
+			`jobs/once operation`) || !strings.Contains(strings.Join(result.LeftOut, "\n"), `settings/hidden`)) {
 			t.Errorf("left out: %d %q", result.LeftOutCount, result.LeftOut)
 		}
 		link := s.raw("GET", "/organizations/copy%20"+fmt.Sprint(n)+"/settings/linked", "")
@@ -291,7 +328,8 @@ func TestExportSealsSecrets(t *testing.T) {
 		`{"passphrase": "` + passphrase + `", "recipients": ["age1x"]}`: "not both",
 		`{"passphrase": 1}`:                                             "must be a string",
 	} {
-		if a := s.raw("POST", inAcme+"/_export", body); a.status != 400 || !strings.Contains(a.body, want) || strings.Contains(a.body, id.String()) {
+		if a := s.raw("POST", inAcme+"/_export", body); a.status != 400 || !strings.Contains(a.body, want) ||
+			strings.Contains(a.body, id.String()) {
 			t.Errorf("export %s: %d %s", body, a.status, a.body)
 		}
 	}

@@ -23,13 +23,25 @@ const (
 
 func transferEndpoints() map[string]endpoint {
 	return map[string]endpoint{
-		"organizations.export": {need: auth.Manage, body: objectBody, secrets: holdsSecrets, audit: changesNothing, run: withBody(exportOrganization)},
-		"organizations.import": {site: true, secrets: noSecrets, audit: auditsItself, body: streamBody, run: importOrganization},
+		"organizations.export": {
+			need:    auth.Manage,
+			body:    objectBody,
+			secrets: holdsSecrets,
+			audit:   changesNothing,
+			run:     withBody(exportOrganization),
+		},
+		"organizations.import": {
+			site:    true,
+			secrets: noSecrets,
+			audit:   auditsItself,
+			body:    streamBody,
+			run:     importOrganization,
+		},
 	}
 }
 
-// exportOrganization streams a file. An error after the first byte closes the connection, and the file lacks its checksum, so that an
-// incomplete file is noticed.
+// exportOrganization streams a file. An error after the first byte closes the connection, and the file lacks its
+// checksum, so that an incomplete file is noticed.
 func exportOrganization(c *call, view *state.View, at scope, seal transfer.Seal) (any, error) {
 	if err := transfer.Seal(seal).Check(); err != nil {
 		return nil, err
@@ -72,15 +84,20 @@ func importOrganization(c *call, _ *state.View, _ scope) (any, error) {
 		return nil, err
 	}
 	if c.req.ContentLength > maxArchive {
-		return nil, model.Errorf(model.TooLarge, "the file is larger than %d bytes: it has %d", maxArchive, c.req.ContentLength)
+		return nil, model.Errorf(model.TooLarge, "the file is larger than %d bytes: it has %d",
+			maxArchive, c.req.ContentLength)
 	}
 	c.req.Body = http.MaxBytesReader(c.writer, c.req.Body, maxArchive)
 	ctx, cancel := context.WithTimeout(context.WithoutCancel(c.req.Context()), importWithin)
 	defer cancel()
 	var in io.Reader = streamReader{c}
 	result, err := transfer.Import(ctx, c.srv.cfg.Store, in, transfer.Options{
-		Name: c.query.Get("name"), Key: key, Actor: c.caller.name, AdminID: user.ID, Quotas: user.Admin,
-		Check: func(doc []byte) error { return checkJSON(doc, '{') },
+		Name:    c.query.Get("name"),
+		Key:     key,
+		Actor:   c.caller.name,
+		AdminID: user.ID,
+		Quotas:  user.Admin,
+		Check:   func(doc []byte) error { return checkJSON(doc, '{') },
 		Done: func(tx *state.Tx, row *model.OrganizationRow) error {
 			if err := c.caller.checkStillValid(tx); err != nil {
 				return err
@@ -93,7 +110,8 @@ func importOrganization(c *call, _ *state.View, _ scope) (any, error) {
 	return result, err
 }
 
-// unsealKey decodes the key for the secrets in a file. The header is in Base64, since a passphrase may have any character.
+// unsealKey decodes the key for the secrets in a file. The header is in Base64, since a passphrase may have any
+// character.
 func unsealKey(text string) (string, error) {
 	b, err := base64.StdEncoding.DecodeString(text)
 	if err != nil {

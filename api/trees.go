@@ -9,14 +9,15 @@ import (
 
 func treeEndpoints() map[string]endpoint {
 	return map[string]endpoint{
-		"trees.content.show": reading(auth.Read, noSecrets, withTemplated(func(c *call, r state.Reader, of part) (any, error) {
-			tree, err := orchestrate.TreeContent(r, of.orgID, of.ofID, c.params["tree"])
-			if err != nil {
-				return nil, err
-			}
-			archive, err := tree.Pack()
-			return raw(archive), err
-		})),
+		"trees.content.show": reading(auth.Read, noSecrets,
+			withTemplated(func(c *call, r state.Reader, of part) (any, error) {
+				tree, err := orchestrate.TreeContent(r, of.orgID, of.ofID, c.params["tree"])
+				if err != nil {
+					return nil, err
+				}
+				archive, err := tree.Pack()
+				return raw(archive), err
+			})),
 		"trees.content.set": {need: auth.Design, body: archiveBody, secrets: noSecrets, write: uploadTree},
 	}
 }

@@ -12,7 +12,8 @@ func TestTreeIsUploadedAsAnArchive(t *testing.T) {
 	t.Parallel()
 	s := newSite(t).seed()
 	s.play([]exchange{
-		{"POST", inAcme + "/applications/", `{"name": "site", "trees": [{"name": "t", "path": "/srv/t", "templates": ["*"]}]}`, 201, ""},
+		{"POST", inAcme + "/applications/",
+			`{"name": "site", "trees": [{"name": "t", "path": "/srv/t", "templates": ["*"]}]}`, 201, ""},
 		{"POST", web1 + "/applications/", `{"application": "site"}`, 201, ""},
 	})
 	tree, err := filetree.Read(fstest.MapFS{"d/page": {Data: []byte("${word!'hello'}\n")}}, ".")
@@ -35,7 +36,8 @@ func TestTreeIsUploadedAsAnArchive(t *testing.T) {
 		{"other/content", "no archive", 404, "has no tree"},
 	} {
 		body, kind := form("file", c.archive)
-		if a := s.raw("POST", trees+c.path, body, "Content-Type", kind); a.status != c.status || !strings.Contains(a.body, c.want) {
+		if a := s.raw("POST", trees+c.path, body, "Content-Type", kind); a.status != c.status ||
+			!strings.Contains(a.body, c.want) {
 			t.Errorf("%s: %d %s", c.path, a.status, a.body)
 		}
 	}

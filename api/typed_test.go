@@ -47,24 +47,27 @@ func jsonFields(t reflect.Type) map[string]reflect.StructField {
 	return all
 }
 
-// A handler that decodes the declared type refuses an object in place of each of its strings, numbers and lists. Responses are
-// compared with their declared types in all tests: see checked.
+// A handler that decodes the declared type refuses an object in place of each of its strings, numbers and lists.
+// Responses are compared with their declared types in all tests: see checked.
 func TestHandlersDecodeTheDeclaredBodies(t *testing.T) {
 	longSequence(t)
 	w := newHostileSite(t)
 	tried := 0
 	turnedOff := []string{"account.register", "account.identities.link"}
 	for _, r := range spec.Routes() {
-		if takes(r) != "object" || r.Section == "Cluster" || slices.Contains(turnedOff, r.Name) { // this server has no cluster
+		// This server has no cluster.
+		if takes(r) != "object" || r.Section == "Cluster" || slices.Contains(turnedOff, r.Name) {
 			continue
 		}
 		path := w.existingPath(r)
 		valid := w.document(r, path)
 		for name, f := range jsonFields(r.Body.Type) {
-			if kind := f.Type.Kind(); (kind != reflect.String && kind != reflect.Int && kind != reflect.Slice) || f.Type == reflect.TypeFor[json.RawMessage]() {
+			if kind := f.Type.Kind(); (kind != reflect.String && kind != reflect.Int && kind != reflect.Slice) ||
+				f.Type == reflect.TypeFor[json.RawMessage]() {
 				continue
 			}
-			if isReadOnly(t, r.Body.Type, name) || (r.Method == spec.PUT && (name == "settings" || name == "applications")) { // only read on creation
+			// Only read on creation.
+			if isReadOnly(t, r.Body.Type, name) || (r.Method == spec.PUT && (name == "settings" || name == "applications")) {
 				continue
 			}
 			doc := maps.Clone(valid)
@@ -112,7 +115,8 @@ func TestUpdatesIgnoreReadOnlyFields(t *testing.T) {
 			a := w.send(r.Method, path, string(model.ToJSON(doc)))
 			var got map[string]json.RawMessage
 			tried++
-			if json.Unmarshal(a.Body.Bytes(), &got) != nil || a.Code != http.StatusOK || bytes.Equal(got[name], model.ToJSON(forged)) {
+			if json.Unmarshal(a.Body.Bytes(), &got) != nil || a.Code != http.StatusOK ||
+				bytes.Equal(got[name], model.ToJSON(forged)) {
 				t.Errorf("%s with another %s: %d %.300s", r.Name, name, a.Code, a.Body)
 			}
 		}
@@ -132,14 +136,19 @@ func isReadOnly(t *testing.T, body reflect.Type, name string) bool {
 	return c.components[body.Name()+"Input"].Properties[name].ReadOnly
 }
 
-// Each typed method reaches its own route with the arguments in their places. Reads of objects that exist succeed. Writes are dry runs
-// with empty bodies, so the server may refuse them.
+// Each typed method reaches its own route with the arguments in their places. Reads of objects that exist succeed.
+// Writes are dry runs with empty bodies, so the server may refuse them.
 func TestEveryTypedMethodReachesItsRoute(t *testing.T) {
 	longSequence(t)
 	w := newHostileSite(t)
 	succeeded := 0
 	var sent *http.Request
-	cfg := client.Config{URL: w.url, User: "admin", Password: adminPassword, HTTP: &http.Client{Transport: lastRequest{&sent}}}
+	cfg := client.Config{
+		URL:      w.url,
+		User:     "admin",
+		Password: adminPassword,
+		HTTP:     &http.Client{Transport: lastRequest{&sent}},
+	}
 	for _, r := range spec.Routes() {
 		if r.Func == "" {
 			continue
@@ -166,8 +175,11 @@ func TestEveryTypedMethodReachesItsRoute(t *testing.T) {
 
 // readsWithoutObject returns the reads for which hostileSite has no object or no cluster.
 func readsWithoutObject() []string {
-	return []string{"GetDHCPConfig", "ReadMachineFile", "DownloadApplicationPicture", "DownloadDistributionPicture", "GetClusterStatus", "ListJoinTokens", "SaveSnapshot",
-		"ListLogLevels", "SaveDebugBundle"}
+	return []string{
+		"GetDHCPConfig", "ReadMachineFile", "DownloadApplicationPicture", "DownloadDistributionPicture",
+		"GetClusterStatus", "ListJoinTokens", "SaveSnapshot",
+		"ListLogLevels", "SaveDebugBundle",
+	}
 }
 
 // arguments returns the arguments of a route's typed method: names of existing objects, and empty values for the rest.
@@ -219,7 +231,10 @@ func TestTypedMethodsWriteAndRead(t *testing.T) {
 	ctx := t.Context()
 	must(c.CreateOrganization(ctx, model.Organization{Name: "acme"}))(t)
 	must(c.CreateEnvironment(ctx, "acme", model.Environment{Name: "Live"}))(t)
-	must(c.CreateApplication(ctx, "acme", model.Application{Name: "web", Files: []model.File{{Name: "conf", Path: "/etc/web.conf"}}}))(t)
+	must(c.CreateApplication(ctx, "acme", model.Application{
+		Name:  "web",
+		Files: []model.File{{Name: "conf", Path: "/etc/web.conf"}},
+	}))(t)
 	if err := c.UploadApplicationFile(ctx, "acme", "web", "conf", []byte("listen ${port};\n")); err != nil {
 		t.Fatal(err)
 	}
@@ -230,7 +245,8 @@ func TestTypedMethodsWriteAndRead(t *testing.T) {
 	if got := must(c.RenderApplicationFile(ctx, "acme", "Live", "web1", "web", "conf"))(t); string(got) != "listen 80;\n" {
 		t.Errorf("the file is %q", got)
 	}
-	if hosts := must(c.ListHosts(ctx, "acme", "Live", client.WithQ("web1")))(t); len(hosts) != 1 || hosts[0].State != model.HostDefined {
+	if hosts := must(c.ListHosts(ctx, "acme", "Live", client.WithQ("web1")))(t); len(hosts) != 1 ||
+		hosts[0].State != model.HostDefined {
 		t.Errorf("the selector found %+v", hosts)
 	}
 	if hosts := must(c.ListHosts(ctx, "acme", "Live", client.WithLimit(2)))(t); len(hosts) != 2 {
@@ -244,8 +260,10 @@ func TestTypedMethodsWriteAndRead(t *testing.T) {
 	if err := c.ExportOrganization(ctx, "acme", spec.ExportRequest{Passphrase: "a long passphrase"}, &file); err != nil {
 		t.Fatal(err)
 	}
-	imported := must(c.ImportOrganization(ctx, &file, int64(file.Len()), client.WithName("copy"), client.Unseal("a long passphrase")))(t)
-	if clone := must(c.CloneEnvironment(ctx, imported.Organization, "Live", "Test"))(t); fmt.Sprint(clone.Organization, clone.Name, clone.Hosts) != "copyTest[db1 web1 web2]" {
+	imported := must(c.ImportOrganization(ctx, &file, int64(file.Len()),
+		client.WithName("copy"), client.Unseal("a long passphrase")))(t)
+	if clone := must(c.CloneEnvironment(ctx, imported.Organization, "Live", "Test"))(t); fmt.Sprint(clone.Organization,
+		clone.Name, clone.Hosts) != "copyTest[db1 web1 web2]" {
 		t.Errorf("the clone is %+v", clone)
 	}
 }

@@ -17,11 +17,13 @@ import (
 
 // isStrict reports whether the caller wants a body refused if a part of it has no effect.
 func (c *call) isStrict() bool {
-	return slices.ContainsFunc(c.req.Header.Values("Prefer"), func(v string) bool { return strings.Contains(v, spec.PreferStrict) })
+	return slices.ContainsFunc(c.req.Header.Values("Prefer"), func(v string) bool {
+		return strings.Contains(v, spec.PreferStrict)
+	})
 }
 
-// checkDocument checks the JSON of the body. Parts that can have no effect are refused only if the caller is strict, since the
-// published client sends such fields.
+// checkDocument checks the JSON of the body. Parts that can have no effect are refused only if the caller is strict,
+// since the published client sends such fields.
 func (c *call) checkDocument(want jsontext.Kind) error {
 	if err := checkJSON(c.body, want); err != nil {
 		return err
@@ -36,13 +38,19 @@ func (c *call) checkDocument(want jsontext.Kind) error {
 
 // warnOfUnappliedTypes adds a warning to the writes of the parts of an application that are only stored.
 func warnOfUnappliedTypes(all map[string]endpoint) {
-	for _, name := range []string{"applications.rpmmodules.create", "applications.rpmmodules.update", "applications.gits.create", "applications.gits.update"} {
+	for _, name := range []string{
+		"applications.rpmmodules.create",
+		"applications.rpmmodules.update",
+		"applications.gits.create",
+		"applications.gits.update",
+	} {
 		e := all[name]
 		write := e.write
 		e.write = func(c *call, tx *state.Tx, at scope) (any, error) {
 			value, err := write(c, tx, at)
 			if err == nil {
-				c.addWarnings([]string{"hosts do not get the RPM modules and git repositories of an application: " + notBuiltPage + " says what to use"})
+				c.addWarnings([]string{"hosts do not get the RPM modules and git repositories of an application: " +
+					notBuiltPage + " says what to use"})
 			}
 			return value, err
 		}
@@ -59,8 +67,9 @@ func (c *call) addWarnings(warnings []string) {
 	}
 }
 
-// checkIgnoredFields compares the fields of the body that a write ignores with its result. A document that is sent back unchanged
-// passes. Of a difference it warns, or it refuses the write if the caller is strict and another route could make the change.
+// checkIgnoredFields compares the fields of the body that a write ignores with its result. A document that is sent back
+// unchanged passes. Of a difference it warns, or it refuses the write if the caller is strict and another route could
+// make the change.
 func (c *call) checkIgnoredFields(result any) error {
 	ignored := c.route.IgnoredFields()
 	if len(ignored) == 0 || result == nil || c.route.Response.Type != c.route.Body.Type {
@@ -87,7 +96,8 @@ func (c *call) checkIgnoredFields(result any) error {
 		}
 		text := fmt.Sprintf("only the server sets %q, so the value that you sent is ignored", f.Name)
 		if f.Remedy != "" {
-			text = fmt.Sprintf("an update does not change %q: leave the field out, and use %s, or muster apply", f.Name, f.Remedy)
+			text = fmt.Sprintf("an update does not change %q: leave the field out, and use %s, or muster apply",
+				f.Name, f.Remedy)
 		}
 		if f.Remedy != "" && c.isStrict() {
 			return model.Errorf(model.Invalid, "%s", text)
@@ -97,7 +107,8 @@ func (c *call) checkIgnoredFields(result any) error {
 	return nil
 }
 
-// describes reports whether a stored JSON value has all that a given one says. The order of named items, ids and masks do not count.
+// describes reports whether a stored JSON value has all that a given one says. The order of named items, ids and masks
+// do not count.
 func describes(given, stored any) bool {
 	switch given := given.(type) {
 	case map[string]any:

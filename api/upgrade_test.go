@@ -31,7 +31,8 @@ func TestUpgradeIsAChangeThatReenrollmentCancels(t *testing.T) {
 	var change model.ChangeView
 	s.call(s.admin, upgrade, &change)
 	s.call(s.admin, reenroll, nil)
-	if c, ok := state.Get[model.Change](s.db.Local(), change.UUID); !ok || c.Description != "Upgrade the agent to version 2.0" || !c.Done || !c.Canceled {
+	if c, ok := state.Get[model.Change](s.db.Local(), change.UUID); !ok ||
+		c.Description != "Upgrade the agent to version 2.0" || !c.Done || !c.Canceled {
 		t.Errorf("the change is %+v", c)
 	}
 	if err := s.admin.Call(t.Context(), upgrade, nil); model.CodeOf(err) != model.Conflict {

@@ -21,7 +21,8 @@ const (
 // ValidatePassword returns Invalid if a password is too short or too long.
 func ValidatePassword(p string) error {
 	if utf8.RuneCountInString(p) < minPassword || len(p) > maxPassword {
-		return model.Errorf(model.Invalid, "password: give at least %d characters, and at most %d bytes", minPassword, maxPassword)
+		return model.Errorf(model.Invalid, "password: give at least %d characters, and at most %d bytes",
+			minPassword, maxPassword)
 	}
 	return nil
 }
@@ -62,8 +63,8 @@ func hashNewPassword(c *call) error {
 // freshSession is for how long after its start a session stands in for the password of an account that has none.
 const freshSession = 10 * time.Minute
 
-// confirmPassword prepares each change of how an account logs in. A session must send its user's password, so that nobody who
-// finds an open browser or a token can lock the owner out, or keep a way in. Error: Forbidden.
+// confirmPassword prepares each change of how an account logs in. A session must send its user's password, so that
+// nobody who finds an open browser or a token can lock the owner out, or keep a way in. Error: Forbidden.
 func confirmPassword(c *call) error {
 	session := c.caller.session
 	if session == nil { // the request has the password, or a key that the route refuses
@@ -75,13 +76,16 @@ func confirmPassword(c *call) error {
 			return err
 		}
 		if view.Now().Sub(session.Created) > freshSession {
-			return model.Errorf(model.Forbidden, "this changes how an account logs in, and yours has no password to confirm it with: sign out, sign in again, and repeat it within %d minutes", freshSession/time.Minute)
+			return model.Errorf(model.Forbidden, "this changes how an account logs in, and yours has no password to confirm "+
+				"it with: sign out, sign in again, and repeat it within %d minutes", freshSession/time.Minute)
 		}
 		return nil
 	}
 	password, err := url.PathUnescape(c.req.Header.Get(spec.HeaderPassword))
 	if password == "" || err != nil {
-		return model.Errorf(model.Forbidden, "this changes how an account logs in, so a session needs your password, too: send it percent-encoded in %s", spec.HeaderPassword)
+		return model.Errorf(model.Forbidden,
+			"this changes how an account logs in, so a session needs your password, too: send it percent-encoded in %s",
+			spec.HeaderPassword)
 	}
 	return c.verifyPassword(password)
 }
@@ -114,7 +118,9 @@ func (c *call) maySetPassword() error {
 }
 
 // withUser calls f with the user that the path names.
-func withUser[R state.Reader](f func(c *call, r R, user *model.UserRow) (any, error)) func(c *call, r R, _ scope) (any, error) {
+func withUser[R state.Reader](
+	f func(c *call, r R, user *model.UserRow) (any, error),
+) func(c *call, r R, _ scope) (any, error) {
 	return func(c *call, r R, _ scope) (any, error) {
 		user, err := account.UserByName(r, c.params["name"])
 		if err != nil {
@@ -125,7 +131,9 @@ func withUser[R state.Reader](f func(c *call, r R, user *model.UserRow) (any, er
 }
 
 // withCaller calls f with the user who sent the request. Error: Forbidden for application keys.
-func withCaller[R state.Reader](f func(c *call, r R, user *model.UserRow) (any, error)) func(c *call, r R, _ scope) (any, error) {
+func withCaller[R state.Reader](
+	f func(c *call, r R, user *model.UserRow) (any, error),
+) func(c *call, r R, _ scope) (any, error) {
 	return func(c *call, r R, _ scope) (any, error) {
 		user, err := c.requireUser()
 		if err != nil {
@@ -137,60 +145,119 @@ func withCaller[R state.Reader](f func(c *call, r R, user *model.UserRow) (any, 
 
 func userEndpoints() map[string]endpoint {
 	return map[string]endpoint{
-		"users.list": {site: true, secrets: noSecrets, read: func(_ *call, r state.Reader, _ scope) (any, error) {
-			docs := []model.User{}
-			for _, row := range account.Users(r) {
-				docs = append(docs, account.UserDoc(row))
-			}
-			return list(docs), nil
-		}},
-		"users.create": {site: true, body: smallBody, secrets: noSecrets, creates: true, prepare: hashPassword, write: withBody(func(c *call, tx *state.Tx, _ scope, doc model.User) (any, error) {
-			if strings.Contains(doc.Username, ":") {
-				return nil, model.Errorf(model.Invalid, "username: it cannot hold a colon, which separates user and password at login")
-			}
-			row, err := account.CreateUser(tx, doc, c.passwordHash)
-			if err != nil {
-				return nil, err
-			}
-			return account.UserDoc(row), nil
-		})},
-		"users.show": {site: true, secrets: noSecrets, read: withUser(func(_ *call, _ state.Reader, user *model.UserRow) (any, error) {
-			return account.UserDoc(user), nil
-		})},
-		"users.update": {site: true, body: smallBody, secrets: noSecrets, write: withUser(func(c *call, tx *state.Tx, user *model.UserRow) (any, error) {
-			row, err := account.UpdateUser(tx, user.ID, c.body)
-			if err != nil {
-				return nil, err
-			}
-			return account.UserDoc(row), nil
-		})},
-		"users.totp.delete": {site: true, secrets: noSecrets, prepare: confirmPassword, write: withUser(func(_ *call, tx *state.Tx, user *model.UserRow) (any, error) {
-			return nil, account.EndTOTP(tx, user.ID)
-		})},
-		"users.sessions.list": {site: true, secrets: noSecrets, read: withUser(func(_ *call, r state.Reader, user *model.UserRow) (any, error) {
-			return list(account.Sessions(r, user.ID)), nil
-		})},
-		"users.sessions.delete": {site: true, secrets: noSecrets, write: withUser(func(_ *call, tx *state.Tx, user *model.UserRow) (any, error) {
-			account.DeleteSessions(tx, user.ID, "")
-			return nil, nil
-		})},
-		"users.password": {body: smallBody, secrets: noSecrets, prepare: hashNewPassword, write: withUser(func(c *call, tx *state.Tx, user *model.UserRow) (any, error) {
-			return done{true}, account.SetPassword(tx, user.ID, c.passwordHash)
-		})},
-		"users.delete": {site: true, secrets: noSecrets, write: withUser(func(c *call, tx *state.Tx, user *model.UserRow) (any, error) {
-			if user.ID == c.caller.user.ID {
-				return nil, model.Errorf(model.Conflict, "you cannot delete yourself: let another administrator do it")
-			}
-			return nil, account.DeleteUser(tx, user.ID)
-		})},
-		"users.identities.list": {site: true, secrets: noSecrets, read: withUser(func(_ *call, r state.Reader, user *model.UserRow) (any, error) {
-			return list(account.Identities(r, user.ID)), nil
-		})},
-		"users.identities.create": {site: true, body: smallBody, secrets: noSecrets, creates: true, prepare: confirmPassword, write: withUser(withBody(func(c *call, tx *state.Tx, user *model.UserRow, doc model.Identity) (any, error) {
-			return account.LinkIdentity(tx, user.ID, doc.Issuer, doc.Subject)
-		}))},
-		"users.identities.delete": {site: true, secrets: noSecrets, prepare: confirmPassword, write: withUser(func(c *call, tx *state.Tx, user *model.UserRow) (any, error) {
-			return nil, account.DeleteIdentity(tx, user.ID, c.params["id"])
-		})},
+		"users.list": {
+			site:    true,
+			secrets: noSecrets,
+			read: func(_ *call, r state.Reader, _ scope) (any, error) {
+				docs := []model.User{}
+				for _, row := range account.Users(r) {
+					docs = append(docs, account.UserDoc(row))
+				}
+				return list(docs), nil
+			},
+		},
+		"users.create": {
+			site:    true,
+			body:    smallBody,
+			secrets: noSecrets,
+			creates: true,
+			prepare: hashPassword,
+			write: withBody(func(c *call, tx *state.Tx, _ scope, doc model.User) (any, error) {
+				if strings.Contains(doc.Username, ":") {
+					return nil, model.Errorf(model.Invalid,
+						"username: it cannot hold a colon, which separates user and password at login")
+				}
+				row, err := account.CreateUser(tx, doc, c.passwordHash)
+				if err != nil {
+					return nil, err
+				}
+				return account.UserDoc(row), nil
+			}),
+		},
+		"users.show": {
+			site:    true,
+			secrets: noSecrets,
+			read: withUser(func(_ *call, _ state.Reader, user *model.UserRow) (any, error) {
+				return account.UserDoc(user), nil
+			}),
+		},
+		"users.update": {
+			site:    true,
+			body:    smallBody,
+			secrets: noSecrets,
+			write: withUser(func(c *call, tx *state.Tx, user *model.UserRow) (any, error) {
+				row, err := account.UpdateUser(tx, user.ID, c.body)
+				if err != nil {
+					return nil, err
+				}
+				return account.UserDoc(row), nil
+			}),
+		},
+		"users.totp.delete": {
+			site:    true,
+			secrets: noSecrets,
+			prepare: confirmPassword,
+			write: withUser(func(_ *call, tx *state.Tx, user *model.UserRow) (any, error) {
+				return nil, account.EndTOTP(tx, user.ID)
+			}),
+		},
+		"users.sessions.list": {
+			site:    true,
+			secrets: noSecrets,
+			read: withUser(func(_ *call, r state.Reader, user *model.UserRow) (any, error) {
+				return list(account.Sessions(r, user.ID)), nil
+			}),
+		},
+		"users.sessions.delete": {
+			site:    true,
+			secrets: noSecrets,
+			write: withUser(func(_ *call, tx *state.Tx, user *model.UserRow) (any, error) {
+				account.DeleteSessions(tx, user.ID, "")
+				return nil, nil
+			}),
+		},
+		"users.password": {
+			body:    smallBody,
+			secrets: noSecrets,
+			prepare: hashNewPassword,
+			write: withUser(func(c *call, tx *state.Tx, user *model.UserRow) (any, error) {
+				return done{true}, account.SetPassword(tx, user.ID, c.passwordHash)
+			}),
+		},
+		"users.delete": {
+			site:    true,
+			secrets: noSecrets,
+			write: withUser(func(c *call, tx *state.Tx, user *model.UserRow) (any, error) {
+				if user.ID == c.caller.user.ID {
+					return nil, model.Errorf(model.Conflict, "you cannot delete yourself: let another administrator do it")
+				}
+				return nil, account.DeleteUser(tx, user.ID)
+			}),
+		},
+		"users.identities.list": {
+			site:    true,
+			secrets: noSecrets,
+			read: withUser(func(_ *call, r state.Reader, user *model.UserRow) (any, error) {
+				return list(account.Identities(r, user.ID)), nil
+			}),
+		},
+		"users.identities.create": {
+			site:    true,
+			body:    smallBody,
+			secrets: noSecrets,
+			creates: true,
+			prepare: confirmPassword,
+			write: withUser(withBody(func(c *call, tx *state.Tx, user *model.UserRow, doc model.Identity) (any, error) {
+				return account.LinkIdentity(tx, user.ID, doc.Issuer, doc.Subject)
+			})),
+		},
+		"users.identities.delete": {
+			site:    true,
+			secrets: noSecrets,
+			prepare: confirmPassword,
+			write: withUser(func(c *call, tx *state.Tx, user *model.UserRow) (any, error) {
+				return nil, account.DeleteIdentity(tx, user.ID, c.params["id"])
+			}),
+		},
 	}
 }

@@ -40,7 +40,8 @@ func (w *waveSite) write(method, path, body string, headers ...string) string {
 
 func (w *waveSite) setPort(value, query string) string {
 	w.t.Helper()
-	return w.write("PUT", waveEnv+"/settings/?no_delete=true&"+query, `{"newOrUpdatedSettings": [{"key": "port", "value": "`+value+`"}]}`)
+	return w.write("PUT", waveEnv+"/settings/?no_delete=true&"+query,
+		`{"newOrUpdatedSettings": [{"key": "port", "value": "`+value+`"}]}`)
 }
 
 func (w *waveSite) setTemplate(text, query string) string {
@@ -54,7 +55,8 @@ func (w *waveSite) expect(plan string, want model.RolloutState, counts model.Rol
 	w.t.Helper()
 	w.Settle()
 	var got model.Rollout
-	if a := w.raw("GET", plan, ""); json.Unmarshal([]byte(a.body), &got) != nil || got.State != want || got.Counts != counts {
+	if a := w.raw("GET", plan, ""); json.Unmarshal([]byte(a.body), &got) != nil ||
+		got.State != want || got.Counts != counts {
 		w.t.Fatalf("want %s with %+v, got %s", want, counts, a.body)
 	}
 }

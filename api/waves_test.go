@@ -45,9 +45,15 @@ func TestWavesThatAreInvalidChangeNothing(t *testing.T) {
 	w := newWaveSite(t, 1)
 	before := w.db.Local().Index()
 	for query, want := range map[string]string{
-		"batch=0": "batch is", "batch=101%25": "batch is", "batch=x": "batch is", "max_failures=-1": "max_failures is",
-		"max-failures=1": "parameter max_failures", "canary=h00&canary=web1": "give it once", "batch=1&batch=all": "give it once",
-		"canary=nobody": "there is no host", "canary=web1": "does not change that host",
+		"batch=0":                "batch is",
+		"batch=101%25":           "batch is",
+		"batch=x":                "batch is",
+		"max_failures=-1":        "max_failures is",
+		"max-failures=1":         "parameter max_failures",
+		"canary=h00&canary=web1": "give it once",
+		"batch=1&batch=all":      "give it once",
+		"canary=nobody":          "there is no host",
+		"canary=web1":            "does not change that host",
 	} {
 		w.play([]exchange{{"POST", waveEnv + "/settings/?" + query, `{"key": "port", "value": "81"}`, 400, want}})
 	}

@@ -27,9 +27,16 @@ type webhookRun struct {
 
 func webhookEndpoints() map[string]endpoint {
 	return map[string]endpoint{
-		"webhooks.run": {need: auth.Operate, secrets: noSecrets, answersLater: true, prepare: func(c *call) error {
-			return c.take(c.srv.shares.runs, c.charged, "runs of this organization's webhooks")
-		}, write: beginRun, after: runWebhook},
+		"webhooks.run": {
+			need:         auth.Operate,
+			secrets:      noSecrets,
+			answersLater: true,
+			prepare: func(c *call) error {
+				return c.take(c.srv.shares.runs, c.charged, "runs of this organization's webhooks")
+			},
+			write: beginRun,
+			after: runWebhook,
+		},
 		"notifications.run": acting(auth.Operate, noSecrets, func(c *call, tx *state.Tx, at scope) (any, error) {
 			return done{true}, notify.TestChannel(tx, at.org.ID, c.params["chan"])
 		}),
@@ -74,7 +81,8 @@ func runWebhook(c *call) (any, error) {
 		return notify.RecordRun(tx, c.webhook.row, records)
 	})
 	if bad != nil {
-		c.srv.cfg.Log.Error("the result of running a webhook was not stored", "id", c.id, "run", c.webhook.id, "status", http.StatusText(res.ReturnCode), "error", bad)
+		c.srv.cfg.Log.Error("the result of running a webhook was not stored", "id", c.id, "run", c.webhook.id,
+			"status", http.StatusText(res.ReturnCode), "error", bad)
 	}
 	return res, err
 }

@@ -35,7 +35,8 @@ func TestWebhookRun(t *testing.T) {
 	}
 	hooks := inAcme + "/webhooks/"
 	s.play([]exchange{
-		{"POST", hooks, `{"name": "go", "protocol": "HTTP", "serverName": "127.0.0.1", "port": ` + u.Port() + `, "path": "/in", "body": "{\"a\": 1}",
+		{"POST", hooks, `{"name": "go", "protocol": "HTTP", "serverName": "127.0.0.1", "port": ` +
+			u.Port() + `, "path": "/in", "body": "{\"a\": 1}",
 			"parameters": [{"name": "k", "value": "s3cret-parameter", "secret": true}], "properties": [{"name": "state", "jsonPath": "$.state"}]}`, 201, ""},
 		{"PUT", hooks + "go/_run?dry_run=true", "", 200, `"dryRun":true`},
 	})
@@ -56,7 +57,8 @@ func TestWebhookRun(t *testing.T) {
 	}
 	for _, want := range []int{200, 409} { // called once, due to the idempotency key
 		body = ""
-		if a := s.raw("PUT", hooks+"go/_run", "", "Idempotency-Key", "3f1c7f0e-7d0b-4e0a-9d61-5a3b0a0e77aa"); a.status != want || (body != "") != (want == 200) {
+		if a := s.raw("PUT", hooks+"go/_run", "", "Idempotency-Key",
+			"3f1c7f0e-7d0b-4e0a-9d61-5a3b0a0e77aa"); a.status != want || (body != "") != (want == 200) {
 			t.Errorf("a run under a key: %d %s, and it was sent %q", a.status, a.body, body)
 		}
 	}
@@ -69,8 +71,8 @@ func TestWebhookRun(t *testing.T) {
 	})
 }
 
-// Headers whose names mean credentials are masked without the right to see secrets, even if they are not marked. Sending the mask
-// keeps them.
+// Headers whose names mean credentials are masked without the right to see secrets, even if they are not marked.
+// Sending the mask keeps them.
 func TestCredentialsByName(t *testing.T) {
 	t.Parallel()
 	s := newSite(t).seed()
@@ -80,10 +82,12 @@ func TestCredentialsByName(t *testing.T) {
 	s.play([]exchange{
 		{"POST", inAcme + "/webhooks/", `{"name": "h", "protocol": "HTTPS", "serverName": "example.org", "headers": [{"name": "authorization", "value": "Bearer s3cret", "secret": false},
 			{"name": "X-Kind", "value": "plain", "secret": false}], "parameters": [{"name": "access_token", "value": "s3cret"}]}`, 201, "Bearer s3cret"},
-		{"POST", inAcme + "/applications/web/gits/", `{"name": "g", "endpoint": "https://u:s3cret@example.org/g"}`, 201, "s3cret"},
+		{"POST", inAcme + "/applications/web/gits/",
+			`{"name": "g", "endpoint": "https://u:s3cret@example.org/g"}`, 201, "s3cret"},
 	})
 	for _, path := range []string{hook, inAcme + "/webhooks/", inAcme + "/applications/web/gits/g"} {
-		if a := s.raw("GET", path, "", "Authorization", ann); a.status != 200 || strings.Contains(a.body, "s3cret") || !strings.Contains(a.body, "********") {
+		if a := s.raw("GET", path, "", "Authorization", ann); a.status != 200 || strings.Contains(a.body, "s3cret") ||
+			!strings.Contains(a.body, "********") {
 			t.Errorf("%s: %d %s", path, a.status, a.body)
 		}
 	}
@@ -91,7 +95,9 @@ func TestCredentialsByName(t *testing.T) {
 		t.Errorf("what is no credential is masked: %s", a.body)
 	}
 	s.play([]exchange{
-		{"PUT", hook, `{"headers": [{"name": "authorization", "value": "********", "secret": false}]}`, 200, `"value":"Bearer s3cret"`},
-		{"PUT", inAcme + "/applications/web/gits/g", `{"endpoint": "https://u:********@example.org/g", "branch": "b"}`, 200, "https://u:s3cret@example.org/g"},
+		{"PUT", hook, `{"headers": [{"name": "authorization", "value": "********", "secret": false}]}`,
+			200, `"value":"Bearer s3cret"`},
+		{"PUT", inAcme + "/applications/web/gits/g", `{"endpoint": "https://u:********@example.org/g", "branch": "b"}`,
+			200, "https://u:s3cret@example.org/g"},
 	})
 }

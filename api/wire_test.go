@@ -31,12 +31,16 @@ func TestPublishedClientFormats(t *testing.T) {
 		{"GET", h + "/instance/vnc", "", 200, `{"hostname":"","port":""}` + "\n"},
 		{"GET", "/organizations/acme/applications/web/thumb", "", 404, `...{"error":["`},
 		{"POST", "/organizations/acme/environments/", `{"name": "Web (1)"}`, 201, `..."name":"Web (1)"`},
-		{"GET", "/organizations/acme/environments/Web%20%281%29?secret_only=False&foo=bar", "", 200, `..."organization":"acme"`},
-		{"PUT", "/organizations/acme/environments/Web%20(1)/", `{"name": "Web [2]", "uuid": "X", "version": 9}`, 200, `..."name":"Web [2]"`},
-		{"PUT", "//organizations//acme/environments/Web%20%5B2%5D///?force=True", `{"description": "d"}`, 200, `..."description":"d"`},
+		{"GET", "/organizations/acme/environments/Web%20%281%29?secret_only=False&foo=bar",
+			"", 200, `..."organization":"acme"`},
+		{"PUT", "/organizations/acme/environments/Web%20(1)/",
+			`{"name": "Web [2]", "uuid": "X", "version": 9}`, 200, `..."name":"Web [2]"`},
+		{"PUT", "//organizations//acme/environments/Web%20%5B2%5D///?force=True",
+			`{"description": "d"}`, 200, `..."description":"d"`},
 		{"DELETE", "/organizations/acme/environments/Web%20%5B2%5D", "", 204, ""},
 		{"DELETE", "/organizations/acme/environments/Web%20%5B2%5D", "", 404, `...no environment \"Web [2]\"`},
-		{"POST", h + "/settings/", `{"key": "ec2.instanceType", "value": [1, {"a": null}]}`, 201, `..."value":[1,{"a":null}]`},
+		{"POST", h + "/settings/", `{"key": "ec2.instanceType", "value": [1, {"a": null}]}`,
+			201, `..."value":[1,{"a":null}]`},
 		{"GET", h + "/settings/ec2.instanceType", "", 200, `..."key":"ec2.instanceType"`},
 		{"PUT", h + "/settings/?no_delete=True", `{"newOrUpdatedSettings": [{"key": "k", "value": 1}]}`, 200, `..."count":2`},
 		{"PUT", h + "/settings/", `{"newOrUpdatedSettings": [{"key": "k", "value": 2}]}`, 200, `..."count":1`},
@@ -74,7 +78,8 @@ func TestHandlerRunAnswersTheKey(t *testing.T) {
 		t.Fatalf("install: %d %s", a.status, a.body)
 	}
 	a := s.raw("PUT", h+"/applications/web/handler/reload/_run", "")
-	if a.status != 200 || !strings.HasPrefix(a.header.Get("Content-Type"), "text/plain") || strings.ContainsAny(a.body, "\" \n") {
+	if a.status != 200 || !strings.HasPrefix(a.header.Get("Content-Type"), "text/plain") ||
+		strings.ContainsAny(a.body, "\" \n") {
 		t.Errorf("run: %d %q %q", a.status, a.header.Get("Content-Type"), a.body)
 	}
 	list, err := s.admin.ListChanges(t.Context(), "acme", "Dev", "web1")
@@ -113,7 +118,11 @@ func TestContentsAreBytes(t *testing.T) {
 	for i := range content {
 		content[i] = byte(i * i >> 3)
 	}
-	op := client.Op{Name: "files.content.set", Level: "application", Params: map[string]string{"org": "acme", "app": "web", "file": "site.conf"}}
+	op := client.Op{
+		Name:   "files.content.set",
+		Level:  "application",
+		Params: map[string]string{"org": "acme", "app": "web", "file": "site.conf"},
+	}
 	if err := s.admin.Upload(t.Context(), op, "x", content); err != nil {
 		t.Fatalf("upload: %v", err)
 	}
@@ -146,7 +155,8 @@ func TestNotImplemented(t *testing.T) {
 		}
 		seen++
 		a := s.raw(r.Method, strings.NewReplacer("{", "", "}", "").Replace(r.Pattern), `{}`)
-		if a.status != http.StatusNotImplemented || !strings.Contains(a.errors(t), strings.Replace(r.Name, ".rename", ".update", 1)+" is not built: "+r.Method) {
+		if a.status != http.StatusNotImplemented ||
+			!strings.Contains(a.errors(t), strings.Replace(r.Name, ".rename", ".update", 1)+" is not built: "+r.Method) {
 			t.Errorf("%s %s: %d %s", r.Method, r.Pattern, a.status, a.body)
 		}
 	}
@@ -164,7 +174,8 @@ func TestProblemDocument(t *testing.T) {
 		t.Fatalf("the error is not JSON: %v", err)
 	}
 	if a.header.Get("Content-Type") != spec.ContentTypeProblem || p["status"] != 404.0 || p["code"] != "not_found" ||
-		p["title"] != "Not Found" || p["type"] != "about:blank" || p["requestId"] != a.header.Get(spec.HeaderRequestID) || p["requestId"] == "" {
+		p["title"] != "Not Found" || p["type"] != "about:blank" ||
+		p["requestId"] != a.header.Get(spec.HeaderRequestID) || p["requestId"] == "" {
 		t.Errorf("problem: %v, header %v", p, a.header)
 	}
 	a = s.raw("POST", "/organizations/x", "{}")

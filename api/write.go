@@ -17,8 +17,8 @@ func (c *call) runWrite(view *state.View) (reply, error) {
 	if err != nil {
 		return reply{}, err
 	}
-	// The rights are checked before the body is read, except for a write that is sent again with its idempotency key: after a
-	// DELETE, the path no longer exists.
+	// The rights are checked before the body is read, except for a write that is sent again with its idempotency key:
+	// after a DELETE, the path no longer exists.
 	if err := c.checkMayWrite(view, key); err != nil {
 		return reply{}, err
 	}
@@ -97,8 +97,8 @@ func (c *call) afterWrite(response reply, index uint64) (reply, error) {
 	return response, nil
 }
 
-// checkMayWrite checks that the caller may do the write, or has sent the same method and path with the idempotency key. If this node's
-// state says no, it checks the leader's.
+// checkMayWrite checks that the caller may do the write, or has sent the same method and path with the idempotency key.
+// If this node's state says no, it checks the leader's.
 func (c *call) checkMayWrite(view *state.View, key *idempotencyKey) error {
 	_, err := c.scope(view)
 	if code := model.CodeOf(err); key.stored(view) == nil && (code == model.NotFound || code == model.Forbidden) {
@@ -123,7 +123,9 @@ func (c *call) writeOnce(tx *state.Tx, key *idempotencyKey, mark bool) (reply, e
 		return reply{}, err
 	}
 	c.showsSecret = false
-	at, value, err := c.checkedWrite(tx, func(c *call, tx *state.Tx, at scope) (any, error) { return c.writeOrMark(tx, at, mark) })
+	at, value, err := c.checkedWrite(tx, func(c *call, tx *state.Tx, at scope) (any, error) {
+		return c.writeOrMark(tx, at, mark)
+	})
 	if err == nil {
 		err = c.bindRollout(tx, planned)
 	}
@@ -219,7 +221,8 @@ func (c *call) checkedWrite(tx *state.Tx, write writeFunc) (at scope, value any,
 // maxNamed is how many hosts an error lists.
 const maxNamed = 50
 
-// namingHosts adds the hosts that block a write to its error, as ENVIRONMENT/HOST. Hosts that the caller may not read are only counted.
+// namingHosts adds the hosts that block a write to its error, as ENVIRONMENT/HOST. Hosts that the caller may not read
+// are only counted.
 func (c *call) namingHosts(r state.Reader, at scope, err error) error {
 	var used *orchestrate.InUseError
 	if !errors.As(err, &used) || at.org == nil {

@@ -42,14 +42,16 @@ func TestReplay(t *testing.T) {
 		first := s.keyed(c.method, c.path, c.body, key)
 		index := s.db.Local().Index()
 		again := s.keyed(c.method, c.path+"/", c.body, key)
-		if first.status/100 != 2 || again.status != first.status || again.body != first.body || again.header.Get("Content-Type") != first.header.Get("Content-Type") {
+		if first.status/100 != 2 || again.status != first.status || again.body != first.body ||
+			again.header.Get("Content-Type") != first.header.Get("Content-Type") {
 			t.Errorf("%s %s: %d %s, again %d %s", c.method, c.path, first.status, first.body, again.status, again.body)
 		}
 		if now := s.db.Local().Index(); now != index {
 			t.Errorf("%s %s: the repeat wrote, at %d after %d", c.method, c.path, now, index)
 		}
 		if first.header.Get(spec.HeaderReplayed) != "" || again.header.Get(spec.HeaderReplayed) != "true" {
-			t.Errorf("%s %s: replayed %q, then %q", c.method, c.path, first.header.Get(spec.HeaderReplayed), again.header.Get(spec.HeaderReplayed))
+			t.Errorf("%s %s: replayed %q, then %q",
+				c.method, c.path, first.header.Get(spec.HeaderReplayed), again.header.Get(spec.HeaderReplayed))
 		}
 	}
 }
@@ -65,11 +67,13 @@ func TestKeyBelongsToOneRequest(t *testing.T) {
 		{"POST", settings, `{"key": "b", "value": 1}`}, {"PUT", settings + "a", `{"key": "a", "value": 1}`},
 		{"POST", settings + "?trigger_application_handler=false", `{"key": "a", "value": 1}`}, {"DELETE", settings + "a", ""},
 	} {
-		if a := s.keyed(c[0], c[1], c[2], aKey); a.status != http.StatusUnprocessableEntity || !strings.Contains(a.errors(t), "make a new key") {
+		if a := s.keyed(c[0], c[1], c[2], aKey); a.status != http.StatusUnprocessableEntity ||
+			!strings.Contains(a.errors(t), "make a new key") {
 			t.Errorf("%s %s %s: %d %s", c[0], c[1], c[2], a.status, a.body)
 		}
 	}
-	if a := s.keyed("POST", settings, `{"key": "b", "value": 1}`, aKey, "Authorization", basicAuth("ben", "ben-password")); a.status != 201 {
+	if a := s.keyed("POST", settings, `{"key": "b", "value": 1}`, aKey, "Authorization",
+		basicAuth("ben", "ben-password")); a.status != 201 {
 		t.Errorf("the same key of another user: %d %s", a.status, a.body)
 	}
 	// A failed write can be sent again with the same key.
@@ -105,15 +109,27 @@ func TestReplayNeedsRights(t *testing.T) {
 		status                                 int              // status of the second request
 	}{
 		{"left as it was", "users", "acme", "POST", inDev + "/settings/", secret("k0"), func(string) {}, 201},
-		{"removed", "users", "acme", "POST", inDev + "/settings/", secret("k1"), func(string) { s.group("acme", "users") }, 404},
-		{"now an auditor", "users", "acme", "POST", inDev + "/settings/", secret("k2"), func(who string) { s.group("acme", "users"); s.join(who, "auditors", "acme") }, 409},
+		{"removed", "users", "acme", "POST", inDev + "/settings/", secret("k1"), func(string) {
+			s.group("acme", "users")
+		}, 404},
+		{"now an auditor", "users", "acme", "POST", inDev + "/settings/", secret("k2"), func(who string) {
+			s.group("acme", "users")
+			s.join(who, "auditors", "acme")
+		}, 409},
 		{"now a reader", "users", "acme/Dev", "POST", inDev + "/settings/", secret("k3"), func(who string) {
 			s.group("acme/Dev", "users")
 			s.join(who, "readonly", "acme/Dev")
 		}, 403},
-		{"shut out of the environment", "users", "acme", "POST", inDev + "/settings/", secret("k4"), func(who string) { s.join(who, "no access", "acme/Dev") }, 404},
-		{"no administrator any more", "admin", "acme", "POST", "/organizations/acme/access", "", func(who string) { s.group("acme", "admin", "admin"); s.join(who, "users", "acme") }, 403},
-		{"removed, of what had no response", "users", "acme", "DELETE", inDev + "/settings/k0", "", func(string) { s.group("acme", "users") }, 204},
+		{"shut out of the environment", "users", "acme", "POST", inDev + "/settings/", secret("k4"), func(who string) {
+			s.join(who, "no access", "acme/Dev")
+		}, 404},
+		{"no administrator any more", "admin", "acme", "POST", "/organizations/acme/access", "", func(who string) {
+			s.group("acme", "admin", "admin")
+			s.join(who, "users", "acme")
+		}, 403},
+		{"removed, of what had no response", "users", "acme", "DELETE", inDev + "/settings/k0", "", func(string) {
+			s.group("acme", "users")
+		}, 204},
 	} {
 		who := "sender" + string(rune('a'+i))
 		key := aKey + string(rune('a'+i))
@@ -125,10 +141,12 @@ func TestReplayNeedsRights(t *testing.T) {
 		}
 		c.then(who)
 		again := s.keyed(c.method, c.path, c.body, key, "Authorization", auth)
-		if again.status != c.status || (c.status < 300 && again.body != first.body) || (c.status >= 300 && len(again.errors(t)) < 10) {
+		if again.status != c.status || (c.status < 300 && again.body != first.body) ||
+			(c.status >= 300 && len(again.errors(t)) < 10) {
 			t.Errorf("%s: %d %s, again %d %s, want %d", c.name, first.status, first.body, again.status, again.body, c.status)
 		}
-		if c.status >= 300 && (strings.Contains(again.body, "s3cret") || strings.Contains(again.body, "secretKey") || again.header.Get(spec.HeaderReplayed) != "") {
+		if c.status >= 300 && (strings.Contains(again.body, "s3cret") || strings.Contains(again.body, "secretKey") ||
+			again.header.Get(spec.HeaderReplayed) != "") {
 			t.Errorf("%s shows the response: %s", c.name, again.body)
 		}
 	}
@@ -142,7 +160,8 @@ func TestReplayNeedsRights(t *testing.T) {
 	if a := s.keyed("PUT", "/organizations/acme", `{"name": "acme2"}`, aKey+"-o"); a.status != 200 {
 		t.Errorf("%d %s", a.status, a.body)
 	}
-	if a := s.keyed("PUT", "/organizations/acme", `{"name": "acme2"}`, aKey+"-o"); a.status != 200 || !strings.Contains(a.body, "acme2") {
+	if a := s.keyed("PUT", "/organizations/acme", `{"name": "acme2"}`, aKey+"-o"); a.status != 200 ||
+		!strings.Contains(a.body, "acme2") {
 		t.Errorf("a rename of the organization, again: %d %s", a.status, a.body)
 	}
 }
@@ -189,7 +208,8 @@ func TestConcurrentReplays(t *testing.T) {
 func TestStoredAnswersHoldNoSecret(t *testing.T) {
 	t.Parallel()
 	s := newSite(t).seed()
-	a := s.keyed("POST", "/organizations/acme/applicationkeys/", `{"name": "ci", "method": "TOKEN", "group": "readonly"}`, aKey)
+	a := s.keyed("POST", "/organizations/acme/applicationkeys/",
+		`{"name": "ci", "method": "TOKEN", "group": "readonly"}`, aKey)
 	key, err := model.Decode[model.ApplicationKey]([]byte(a.body))
 	if err != nil || key.Token == "" {
 		t.Fatalf("%s: %v", a.body, err)
@@ -216,7 +236,8 @@ func TestStoredAnswersHoldNoSecret(t *testing.T) {
 	if a := s.keyed("PUT", settings+"?no_delete=true", many, aKey+"y"); a.status != 200 {
 		t.Fatalf("%d", a.status)
 	}
-	if a := s.keyed("PUT", settings+"?no_delete=true", many, aKey+"y"); a.status != 409 || !strings.Contains(a.errors(t), "was done") {
+	if a := s.keyed("PUT", settings+"?no_delete=true", many, aKey+"y"); a.status != 409 ||
+		!strings.Contains(a.errors(t), "was done") {
 		t.Errorf("%d %s", a.status, a.body)
 	}
 }
@@ -226,7 +247,8 @@ func TestUploadUnderAKey(t *testing.T) {
 	t.Parallel()
 	s := newSite(t).seed()
 	form := func(boundary, content string) (string, string) {
-		return "--" + boundary + "\r\nContent-Disposition: form-data; name=\"file\"; filename=\"x\"\r\n\r\n" + content + "\r\n--" + boundary + "--\r\n",
+		return "--" + boundary + "\r\nContent-Disposition: form-data; name=\"file\"; filename=\"x\"\r\n\r\n" +
+				content + "\r\n--" + boundary + "--\r\n",
 			"multipart/form-data; boundary=" + boundary
 	}
 	path := "/organizations/acme/applications/web/files/site.conf/content"
@@ -252,7 +274,9 @@ func TestKeysExpire(t *testing.T) {
 	const many = 450 // more than one commit can delete
 	s.update(func(tx *state.Tx) error {
 		for i := range many {
-			if err := orchestrate.PutRequest(tx, model.RequestRow{ID: string(rune('A'+i%26)) + strings.Repeat("x", i)}); err != nil {
+			if err := orchestrate.PutRequest(tx, model.RequestRow{
+				ID: string(rune('A'+i%26)) + strings.Repeat("x", i),
+			}); err != nil {
 				return err
 			}
 		}
@@ -264,7 +288,8 @@ func TestKeysExpire(t *testing.T) {
 	if a := put(); a.header.Get(spec.HeaderReplayed) == "" {
 		t.Error("a repeat after 23 hours was done again")
 	}
-	if n, next, err := orchestrate.DeleteOldRequests(t.Context(), s.db); n != 0 || err != nil || next <= 0 || next > time.Hour {
+	if n, next, err := orchestrate.DeleteOldRequests(t.Context(), s.db); n != 0 ||
+		err != nil || next <= 0 || next > time.Hour {
 		t.Errorf("after 23 hours %d were forgotten, the next run is after %s, %v", n, next, err)
 	}
 	now.add(90 * time.Minute)
@@ -289,7 +314,11 @@ func TestIfMatch(t *testing.T) {
 	t.Parallel()
 	s := newSite(t).seed()
 	s.do("POST", settings, `{"key": "a", "value": 1}`)
-	for _, path := range []string{settings + "a", "/organizations/acme/environments/Dev", "/organizations/acme/applications/web"} {
+	for _, path := range []string{
+		settings + "a",
+		"/organizations/acme/environments/Dev",
+		"/organizations/acme/applications/web",
+	} {
 		tag := s.do("GET", path, "").header.Get("ETag")
 		if !strings.HasPrefix(tag, `"1-`) {
 			t.Fatalf("%s has the tag %s", path, tag)
@@ -298,12 +327,14 @@ func TestIfMatch(t *testing.T) {
 			t.Errorf("%s: %d %s", path, a.status, a.body)
 		}
 		for _, old := range []string{tag, `"x"`, "W/" + s.do("GET", path, "").header.Get("ETag")} {
-			if a := s.raw("PUT", path, `{"description": "y", "value": 3}`, "If-Match", old); a.status != 412 || !strings.Contains(a.errors(t), "has changed") {
+			if a := s.raw("PUT", path, `{"description": "y", "value": 3}`, "If-Match", old); a.status != 412 ||
+				!strings.Contains(a.errors(t), "has changed") {
 				t.Errorf("%s with an old tag %s: %d %s", path, old, a.status, a.body)
 			}
 		}
 		other := strings.Replace(s.do("GET", path, "").header.Get("ETag"), `"1-`, `"2-`, 1)
-		if a := s.raw("PUT", path, `{}`, "If-Match", other); a.status != 412 || !strings.Contains(a.errors(t), "another epoch") {
+		if a := s.raw("PUT", path, `{}`, "If-Match", other); a.status != 412 ||
+			!strings.Contains(a.errors(t), "another epoch") {
 			t.Errorf("%s with a tag of another epoch: %d %s", path, a.status, a.body)
 		}
 		both := `"x", ` + s.do("GET", path, "").header.Get("ETag")
@@ -340,7 +371,8 @@ func TestPutIfNoneMatchReplacesNothing(t *testing.T) {
 	s.do("POST", settings, `{"key": "a", "value": 1}`)
 	tag := s.do("GET", settings+"a", "").header.Get("ETag")
 	for _, none := range []string{"*", tag, "W/" + tag, `"x", ` + tag} {
-		if a := s.raw("PUT", settings+"a", `{"value": 2}`, "If-None-Match", none); a.status != 412 || !strings.Contains(a.errors(t), "exists already") {
+		if a := s.raw("PUT", settings+"a", `{"value": 2}`, "If-None-Match", none); a.status != 412 ||
+			!strings.Contains(a.errors(t), "exists already") {
 			t.Errorf("%s: %d %s", none, a.status, a.body)
 		}
 	}

@@ -104,8 +104,8 @@ func (n *Node) followAuthorities(ctx context.Context, v *state.View) (time.Durat
 	return 0, nil
 }
 
-// useAuthorities makes this node trust exactly the authorities of a row, and use a certificate of the active one. It can
-// be repeated after a crash at any point.
+// useAuthorities makes this node trust exactly the authorities of a row, and use a certificate of the active one. It
+// can be repeated after a crash at any point.
 func (n *Node) useAuthorities(row authorityRow) error {
 	s := &n.authorities
 	s.mu.Lock()
@@ -169,17 +169,17 @@ func (n *Node) sendAuthority(fingerprint string) ([]byte, error) {
 const supersededAdvice = "the cluster has replaced its CA without this node, which was removed, or whose disk is an old copy: " +
 	"stop it, delete its data directory, and let it join again"
 
-// checkSuperseded records whether err shows that this node has missed a rotation. The node does not stop, since anything
-// at a member's address could claim that.
+// checkSuperseded records whether err shows that this node has missed a rotation. The node does not stop, since
+// anything at a member's address could claim that.
 func (n *Node) checkSuperseded(err error) {
 	if n.id.Identity().Superseded(err) && !n.authorities.superseded.Swap(true) {
 		n.log.Error(supersededAdvice, "data", n.cfg.DataDir)
 	}
 }
 
-// RotateCA replaces the authority of the nodes, the cluster key, the authority of the bus, the data keys of the site and
-// the gossip key, and waits for that. If a rotation is in progress, it waits for that one. Every member must take part:
-// the error's code is Unavailable if ctx ends first, and the rotation then continues in the background.
+// RotateCA replaces the authority of the nodes, the cluster key, the authority of the bus, the data keys of the site
+// and the gossip key, and waits for that. If a rotation is in progress, it waits for that one. Every member must take
+// part: the error's code is Unavailable if ctx ends first, and the rotation then continues in the background.
 func (n *Node) RotateCA(ctx context.Context) error {
 	ctx, cancel := n.deadline(ctx)
 	defer cancel()
@@ -205,7 +205,8 @@ func (n *Node) RotateCA(ctx context.Context) error {
 		return nil
 	}
 	waiting, _ := n.membersBehind(ctx, n.Members(), authorityOf(n.Local()))
-	return model.Errorf(model.Unavailable, "the CA is not rotated yet%s; the rotation continues in the background, and muster cluster status shows its progress",
+	return model.Errorf(model.Unavailable, "the CA is not rotated yet%s; the rotation continues in the background, "+
+		"and muster cluster status shows its progress",
 		waitingAdvice(waiting))
 }
 
@@ -214,7 +215,8 @@ func rotatedSince(r state.Reader, step int) bool {
 	row := authorityOf(r)
 	keys := keyStatusOf(r)
 	gossip, err := getSealed[gossipRing](r, gossipRingKey)
-	return row.Step > step && row.Phase == "" && !keys.Rotating && !siteResealing(r) && err == nil && !gossip.Asked && !gossip.rotating()
+	return row.Step > step && row.Phase == "" && !keys.Rotating && !siteResealing(r) &&
+		err == nil && !gossip.Asked && !gossip.rotating()
 }
 
 func waitingAdvice(members []string) string {
@@ -225,7 +227,9 @@ func waitingAdvice(members []string) string {
 }
 
 // proposeAuthority creates an authority and begins to distribute it, unless the row has changed meanwhile.
-func (n *Node) proposeAuthority(ctx context.Context, update func(context.Context, func(*state.Tx) error) error, from authorityRow) error {
+func (n *Node) proposeAuthority(
+	ctx context.Context, update func(context.Context, func(*state.Tx) error) error, from authorityRow,
+) error {
 	next, err := pki.NewSuccessor(n.id.Identity().CA)
 	if err != nil {
 		return err
@@ -280,7 +284,9 @@ func (n *Node) rotateAuthorities(ctx context.Context, lead *Lead) error {
 			return pause, nil
 		}
 		return pause, lead.Update(ctx, func(tx *state.Tx) error {
-			same := slices.EqualFunc(state.List[Member](tx, allMembers), members, func(a *Member, b Member) bool { return a.Instance == b.Instance })
+			same := slices.EqualFunc(state.List[Member](tx, allMembers), members, func(a *Member, b Member) bool {
+				return a.Instance == b.Instance
+			})
 			if !same || authorityOf(tx).Step != row.Step { // a node that has just joined must confirm too
 				return nil
 			}
@@ -314,7 +320,8 @@ func (n *Node) nextPhase(tx *state.Tx, row authorityRow) (err error) {
 		row.Phase = ""
 		row.OldKey = ""
 		row.BusKey = keys.Active
-		if err = errors.Join(state.RotateDataKey(tx, state.DomainSite), state.RotateDataKey(tx, state.DomainCluster)); err == nil {
+		err = errors.Join(state.RotateDataKey(tx, state.DomainSite), state.RotateDataKey(tx, state.DomainCluster))
+		if err == nil {
 			err = errors.Join(n.deriveBusAuthority(tx, row.BusKey), askForGossipKey(tx))
 		}
 	}

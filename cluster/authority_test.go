@@ -40,7 +40,8 @@ func stealDisk(t *testing.T, c *clustertest.Cluster, i int) (*pki.Identity, pki.
 func dialAs(t *testing.T, id *pki.Identity, n *cluster.Node) net.Conn {
 	t.Helper()
 	conn, err := tls.Dial("tcp", n.ClusterAddr(), &tls.Config{
-		InsecureSkipVerify: true, GetClientCertificate: func(*tls.CertificateRequestInfo) (*tls.Certificate, error) { return id.Certificate(), nil },
+		InsecureSkipVerify:   true,
+		GetClientCertificate: func(*tls.CertificateRequestInfo) (*tls.Certificate, error) { return id.Certificate(), nil },
 	})
 	if err != nil {
 		t.Fatal(err)
@@ -125,7 +126,11 @@ func TestCAIsRotatedUnderWritesAndItsOldKeyAdmitsNoNode(t *testing.T) {
 			t.Errorf("the key %s was created at %s, and after the rotation at %s", kind, created[kind], now)
 		}
 	}
-	if _, err := open(t, cluster.Config{Name: "late", DataDir: t.TempDir(), Bootstrap: cluster.Bootstrap{Token: token}}); !errors.Is(err, pki.ErrOtherCluster) {
+	if _, err := open(t, cluster.Config{
+		Name:      "late",
+		DataDir:   t.TempDir(),
+		Bootstrap: cluster.Bootstrap{Token: token},
+	}); !errors.Is(err, pki.ErrOtherCluster) {
 		t.Errorf("joining with a token from before: %v", err)
 	}
 	if tokens, err := c.Node(1).JoinTokens(t.Context()); err != nil || tokens[0].Revoked.IsZero() {
@@ -135,7 +140,8 @@ func TestCAIsRotatedUnderWritesAndItsOldKeyAdmitsNoNode(t *testing.T) {
 	c.Restart(2) // its log has the row of the old authority
 	c.Add()
 	for i, n := range c.Nodes() {
-		if _, cas := stealDisk(t, c, i); len(cas) != 1 || cas[0].Fingerprint() == member.Fingerprint() || getsResponse(dialAs(t, thief, n)) {
+		if _, cas := stealDisk(t, c, i); len(cas) != 1 || cas[0].Fingerprint() == member.Fingerprint() ||
+			getsResponse(dialAs(t, thief, n)) {
 			t.Errorf("%s still has or accepts the old authority: %v", n.Name(), cas.Fingerprints())
 		}
 	}
@@ -156,7 +162,9 @@ func startRotationWithout(t *testing.T, c *clustertest.Cluster, down int) {
 		}
 		return strings.Contains(err.Error(), name)
 	})
-	poll.Until(t, "the status to name only that member", func() bool { return slices.Equal(caStatus(t, c.Leader()).Waiting, []string{name}) })
+	poll.Until(t, "the status to name only that member", func() bool {
+		return slices.Equal(caStatus(t, c.Leader()).Waiting, []string{name})
+	})
 }
 
 func waitForNewCA(t *testing.T, c *clustertest.Cluster, old string) {
@@ -230,7 +238,8 @@ func TestEveryPinOfTheBusWorksAfterRestoreOfSnapshotFromBeforeRotation(t *testin
 		t.Fatal(err)
 	}
 	check("after a restore into the same cluster", n, pins[2])
-	if replaced := cluster.BusCA(n.Local()).Replaced; !slices.Contains(replaced, pins[0]) || !slices.Contains(replaced, pins[1]) || n.Fingerprint() != nodes {
+	if replaced := cluster.BusCA(n.Local()).Replaced; !slices.Contains(replaced, pins[0]) ||
+		!slices.Contains(replaced, pins[1]) || n.Fingerprint() != nodes {
 		t.Errorf("the restore has undone a rotation: %v", replaced)
 	}
 
@@ -238,7 +247,8 @@ func TestEveryPinOfTheBusWorksAfterRestoreOfSnapshotFromBeforeRotation(t *testin
 	busPin(t, other.Node(0))
 	for pin, snapshot := range map[string][]byte{pins[0]: before, pins[2]: after} {
 		n := other.Node(0)
-		if err := errors.Join(n.RestoreSealed(t.Context(), bytes.NewReader(snapshot), keys), n.RememberBusAuthorities(t.Context(), keys)); err != nil {
+		if err := errors.Join(n.RestoreSealed(t.Context(), bytes.NewReader(snapshot), keys),
+			n.RememberBusAuthorities(t.Context(), keys)); err != nil {
 			t.Fatal(err)
 		}
 		check("after a restore into another cluster", n, pin)

@@ -31,8 +31,10 @@ const maxTrailing = 1024 // entries that a healthy member may be behind
 
 // runAutopilot is a duty that runs raft-autopilot.
 func (n *Node) runAutopilot(ctx context.Context, _ *Lead) error {
-	interval := min(max(n.cfg.Autopilot.Stabilization, 250*time.Millisecond), time.Second) // of health checks; members have half of it to answer
-	a := autopilot.New(raftVoters{n.raft, n}, &health{n: n, ctx: ctx, seen: map[raft.ServerID]time.Time{}}, autopilot.WithLogger(raftLogger(n.log)),
+	// Of health checks; members have half of it to answer.
+	interval := min(max(n.cfg.Autopilot.Stabilization, 250*time.Millisecond), time.Second)
+	a := autopilot.New(raftVoters{n.raft, n}, &health{n: n, ctx: ctx, seen: map[raft.ServerID]time.Time{}},
+		autopilot.WithLogger(raftLogger(n.log)),
 		autopilot.WithUpdateInterval(interval), autopilot.WithReconcileInterval(interval/2))
 	a.Start(ctx)
 	<-ctx.Done()
@@ -58,8 +60,11 @@ var _ autopilot.ApplicationIntegration = (*health)(nil)
 func (h *health) AutopilotConfig() *autopilot.Config {
 	c := h.n.cfg.Autopilot
 	return &autopilot.Config{
-		CleanupDeadServers: !c.KeepDead, LastContactThreshold: c.LastContact, MaxTrailingLogs: maxTrailing,
-		MinQuorum: uint(max(0, c.MinQuorum)), ServerStabilizationTime: c.Stabilization,
+		CleanupDeadServers:      !c.KeepDead,
+		LastContactThreshold:    c.LastContact,
+		MaxTrailingLogs:         maxTrailing,
+		MinQuorum:               uint(max(0, c.MinQuorum)),
+		ServerStabilizationTime: c.Stabilization,
 	}
 }
 
@@ -74,7 +79,13 @@ func (h *health) KnownServers() map[raft.ServerID]*autopilot.Server {
 	h.mu.Lock()
 	defer h.mu.Unlock()
 	for _, s := range h.n.servers() {
-		srv := &autopilot.Server{ID: s.ID, Name: nameOf(s.ID), Address: s.Address, NodeStatus: autopilot.NodeAlive, IsLeader: s.ID == h.n.serverID()}
+		srv := &autopilot.Server{
+			ID:         s.ID,
+			Name:       nameOf(s.ID),
+			Address:    s.Address,
+			NodeStatus: autopilot.NodeAlive,
+			IsLeader:   s.ID == h.n.serverID(),
+		}
 		if s.Suffrage == raft.Voter { // nonvoters do not count for the quorum
 			srv.NodeType = autopilot.NodeVoter
 		}
@@ -91,7 +102,9 @@ func (h *health) KnownServers() map[raft.ServerID]*autopilot.Server {
 
 // FetchServerStats asks the members. One that does not answer, or is another instance than its row says, counts
 // as without contact.
-func (h *health) FetchServerStats(ctx context.Context, servers map[raft.ServerID]*autopilot.Server) map[raft.ServerID]*autopilot.ServerStats {
+func (h *health) FetchServerStats(
+	ctx context.Context, servers map[raft.ServerID]*autopilot.Server,
+) map[raft.ServerID]*autopilot.ServerStats {
 	out := map[raft.ServerID]*autopilot.ServerStats{}
 	for id := range servers {
 		out[id] = &autopilot.ServerStats{LastContact: -1}
@@ -99,7 +112,11 @@ func (h *health) FetchServerStats(ctx context.Context, servers map[raft.ServerID
 	h.n.fetchInfos(ctx, h.n.Members(), func(m *Member, in info, err error) {
 		if err == nil && out[m.serverID()] != nil {
 			h.markSeen(m.serverID())
-			out[m.serverID()] = &autopilot.ServerStats{LastContact: time.Duration(in.ContactMs) * time.Millisecond, LastTerm: in.LastTerm, LastIndex: in.LastIndex}
+			out[m.serverID()] = &autopilot.ServerStats{
+				LastContact: time.Duration(in.ContactMs) * time.Millisecond,
+				LastTerm:    in.LastTerm,
+				LastIndex:   in.LastIndex,
+			}
 		}
 	})
 	alive := h.n.AliveNodes()
@@ -142,7 +159,9 @@ type raftVoters struct {
 
 // AddVoter gives a member a vote, unless it was removed since raft-autopilot decided that. The returned future is
 // already resolved.
-func (v raftVoters) AddVoter(id raft.ServerID, addr raft.ServerAddress, prev uint64, timeout time.Duration) raft.IndexFuture {
+func (v raftVoters) AddVoter(
+	id raft.ServerID, addr raft.ServerAddress, prev uint64, timeout time.Duration,
+) raft.IndexFuture {
 	v.n.votersMu.Lock()
 	defer v.n.votersMu.Unlock()
 	if s := v.n.server(nameOf(id)); s == nil || s.ID != id || s.Suffrage == raft.Voter {

@@ -14,14 +14,20 @@ import (
 func TestMemberVotesAfterStabilization(t *testing.T) {
 	t.Parallel()
 	const stable = 2 * time.Second
-	c := clustertest.New(t, 1, clustertest.WithConfig(func(_ int, cfg *cluster.Config) { cfg.Autopilot.Stabilization = stable }))
+	c := clustertest.New(t, 1, clustertest.WithConfig(func(_ int, cfg *cluster.Config) {
+		cfg.Autopilot.Stabilization = stable
+	}))
 	sleep(t, 2*stable) // until the leader counts as established
 	token, err := c.Node(0).CreateJoinToken(t.Context(), time.Hour)
 	if err != nil {
 		t.Fatal(err)
 	}
 	start := time.Now()
-	if _, err := open(t, cluster.Config{Name: "late", DataDir: filepath.Join(t.TempDir(), "data"), Bootstrap: cluster.Bootstrap{Token: token}}); err != nil {
+	if _, err := open(t, cluster.Config{
+		Name:      "late",
+		DataDir:   filepath.Join(t.TempDir(), "data"),
+		Bootstrap: cluster.Bootstrap{Token: token},
+	}); err != nil {
 		t.Fatal(err)
 	}
 	listens := false
@@ -34,7 +40,8 @@ func TestMemberVotesAfterStabilization(t *testing.T) {
 		return s.Voters == 2
 	})
 	if elapsed := time.Since(start); elapsed < stable || !listens {
-		t.Errorf("it votes after %s (it was seen without a vote, but with the state: %v), expected no less than %s", elapsed, listens, stable)
+		t.Errorf("it votes after %s (it was seen without a vote, but with the state: %v), expected no less than %s",
+			elapsed, listens, stable)
 	}
 }
 

@@ -45,7 +45,13 @@ func TestMain(m *testing.M) {
 func runNode(args []string) int {
 	ctx, cancel := context.WithTimeout(context.Background(), clustertest.Timeout)
 	defer cancel()
-	n, err := cluster.Open(ctx, cluster.Config{Name: "node-2", RaftStore: args[0], ClusterAddr: args[1], DataDir: args[2], Tables: clustertest.Tables()})
+	n, err := cluster.Open(ctx, cluster.Config{
+		Name:        "node-2",
+		RaftStore:   args[0],
+		ClusterAddr: args[1],
+		DataDir:     args[2],
+		Tables:      clustertest.Tables(),
+	})
 	if err != nil {
 		fmt.Println(err)
 		return exitRefused
@@ -148,7 +154,11 @@ func rebuild(t *testing.T, c *clustertest.Cluster) {
 	if err != nil {
 		t.Fatal(err)
 	}
-	n, err := open(t, cluster.Config{Name: "node-2", DataDir: filepath.Join(t.TempDir(), "data"), Bootstrap: cluster.Bootstrap{Token: token}})
+	n, err := open(t, cluster.Config{
+		Name:      "node-2",
+		DataDir:   filepath.Join(t.TempDir(), "data"),
+		Bootstrap: cluster.Bootstrap{Token: token},
+	})
 	if err != nil {
 		t.Fatal(err)
 	}

@@ -54,7 +54,8 @@ func (b *peerBook) list() (out []peerAddr) {
 	return out
 }
 
-// announced implements transport.Options.Announced. A node resolves its own name for its gossip address, and announces that when it starts.
+// announced implements transport.Options.Announced. A node resolves its own name for its gossip address, and announces
+// that when it starts.
 func (b *peerBook) announced(addr string) (node, direct string) {
 	host, port, _ := net.SplitHostPort(addr)
 	if net.ParseIP(host) != nil {
@@ -155,7 +156,9 @@ func prepare(ctx context.Context, cfg Config, self peerAddr) (*identity, error) 
 	text, err := os.ReadFile(path)
 	if errors.Is(err, fs.ErrNotExist) {
 		if _, err := os.Stat(filepath.Join(cfg.DataDir, "raft")); err == nil {
-			return nil, fmt.Errorf("the data directory %s has a raft log but no node.json: put that file back, or give the node an empty directory", cfg.DataDir)
+			return nil, fmt.Errorf(
+				"the data directory %s has a raft log but no node.json: put that file back, or give the node an empty directory",
+				cfg.DataDir)
 		}
 		b, err := newIdentity(ctx, cfg, self, pkiDir)
 		if err != nil {
@@ -177,7 +180,9 @@ func prepare(ctx context.Context, cfg Config, self peerAddr) (*identity, error) 
 		return nil, fmt.Errorf("%s is damaged: %s: %w", path, storage.RepairAdvice, err)
 	}
 	if b.Node != cfg.Name {
-		return nil, fmt.Errorf("the data directory %s belongs to the node %q: start it under that name, or give %q a directory of its own", cfg.DataDir, b.Node, cfg.Name)
+		return nil, fmt.Errorf(
+			"the data directory %s belongs to the node %q: start it under that name, or give %q a directory of its own",
+			cfg.DataDir, b.Node, cfg.Name)
 	}
 	if b.id, err = pki.Load(pkiDir); err == nil {
 		b.cas, err = pki.LoadAuthorities(pkiDir, b.id)
@@ -263,7 +268,8 @@ func forget(dir string) error {
 func (n *Node) startCluster(ctx context.Context, boot *identity) error {
 	if n.raft.LastIndex() == 0 {
 		if boot.HasLog {
-			return fmt.Errorf("the raft log in %s is gone, and with it what this node had stored: %s", n.cfg.DataDir, storage.RepairAdvice)
+			return fmt.Errorf("the raft log in %s is gone, and with it what this node had stored: %s",
+				n.cfg.DataDir, storage.RepairAdvice)
 		}
 		if boot.Mode == modeAlone {
 			if err := n.bootstrap(); err != nil {

@@ -8,8 +8,8 @@ import (
 	"github.com/muster-hq/muster/cluster/pki"
 )
 
-// certificateRenewer returns a function that renews this node's certificate if that is due. It needs no leader, so nodes
-// that were off until their certificates expired find each other again.
+// certificateRenewer returns a function that renews this node's certificate if that is due. It needs no leader, so
+// nodes that were off until their certificates expired find each other again.
 func (n *Node) certificateRenewer() func(context.Context) {
 	failed := 0
 	return func(ctx context.Context) {
@@ -28,9 +28,9 @@ func (n *Node) certificateRenewer() func(context.Context) {
 // clockSlack is by how much the clocks of nodes may differ before a certificate counts as issued by a wrong one.
 const clockSlack = 24 * time.Hour
 
-// renewCertificate issues a certificate for a new key when a third of the lifetime is left, or much more than all of it.
-// The members' clocks decide together. Without a majority of them a certificate is only extended: one that is too short
-// would cut the node off from those that can correct it.
+// renewCertificate issues a certificate for a new key when a third of the lifetime is left, or much more than all of
+// it. The members' clocks decide together. Without a majority of them a certificate is only extended: one that is too
+// short would cut the node off from those that can correct it.
 func (n *Node) renewCertificate(ctx context.Context) error {
 	life := n.cfg.CertLife
 	expires := n.id.Identity().Expires()
@@ -88,5 +88,6 @@ func (n *Node) certificateWarning() string {
 	if expires.Sub(n.cfg.Now()) >= n.cfg.CertLife/5 {
 		return ""
 	}
-	return "the certificate of this node ends on " + expires.UTC().Format("2006-01-02 15:04 MST") + ", and was not renewed: check its clock, and look for the cause in its log"
+	return "the certificate of this node ends on " + expires.UTC().Format("2006-01-02 15:04 MST") +
+		", and was not renewed: check its clock, and look for the cause in its log"
 }

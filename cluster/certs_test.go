@@ -107,7 +107,9 @@ func TestAgentsAndNodesConnectAfterStartWithClockAhead(t *testing.T) {
 	ahead[0].Store(0)
 	c.Restart(0)
 	poll.Until(t, "the bus", func() bool { return dialBus(c.Node(0), pin) == nil })
-	poll.Until(t, "a certificate for one year", func() bool { return certificateLeft(t, c, 0).Round(day) == pki.DefaultLife })
+	poll.Until(t, "a certificate for one year", func() bool {
+		return certificateLeft(t, c, 0).Round(day) == pki.DefaultLife
+	})
 	c.Add()
 }
 
@@ -128,7 +130,8 @@ func TestOneWrongClockChangesNoCertificate(t *testing.T) {
 	}
 	c.Kill(0)
 	c.Kill(1)
-	if err := c.Node(2).RenewCertificate(t.Context()); err != nil || certificateLeft(t, c, 2).Round(day) != pki.DefaultLife {
+	if err := c.Node(2).RenewCertificate(t.Context()); err != nil ||
+		certificateLeft(t, c, 2).Round(day) != pki.DefaultLife {
 		t.Errorf("alone, the node whose clock is behind has a certificate for %s: %v", certificateLeft(t, c, 2), err)
 	}
 }
@@ -146,7 +149,8 @@ func TestNodesElectLeaderAfterAllCertificatesExpired(t *testing.T) {
 	}
 	c.WaitVoters(3)
 	for i, n := range c.Nodes() {
-		if err := n.Update(t.Context(), put("x", i)); err != nil || (len(n.Warnings()) > 0 && strings.Contains(n.Warnings()[0], "certificate")) {
+		if err := n.Update(t.Context(), put("x", i)); err != nil ||
+			(len(n.Warnings()) > 0 && strings.Contains(n.Warnings()[0], "certificate")) {
 			t.Errorf("%s: %v, %q", n.Name(), err, n.Warnings())
 		}
 	}
@@ -263,7 +267,11 @@ func TestOnlyMembersAreServed(t *testing.T) {
 		}
 	}
 	poll.Until(t, "the follower to know of it", func() bool { return len(follower.Members()) == 2 })
-	for name, id := range map[string]*pki.Identity{"the former member": load(removed), "a node without a row": unknown, "a namesake": namesake} {
+	for name, id := range map[string]*pki.Identity{
+		"the former member":    load(removed),
+		"a node without a row": unknown,
+		"a namesake":           namesake,
+	} {
 		v := newTestClient(t, id)
 		for _, n := range []*cluster.Node{leader, follower} {
 			if name == "a namesake" && n == follower {

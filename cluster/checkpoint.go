@@ -94,8 +94,8 @@ type transfers struct {
 	size int64      // of its stream
 }
 
-// catchUpTime is the least time that a follower is expected to need the log after it has received a snapshot. After a longer transfer
-// it is as long as that took, since the log has grown meanwhile.
+// catchUpTime is the least time that a follower is expected to need the log after it has received a snapshot. After a
+// longer transfer it is as long as that took, since the log has grown meanwhile.
 const catchUpTime = 10 * time.Second
 
 // streamCheckpoint returns the stream of a checkpoint for a follower, and its size. Raft needs that first, so the

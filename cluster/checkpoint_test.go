@@ -100,9 +100,15 @@ func TestNodeStartsFromCheckpointAndLogAfterCrash(t *testing.T) {
 	if len(inSnapshots(t, data, "checkpoint/*.sst")) == 0 {
 		t.Fatal("the snapshot has no rows on disk")
 	}
-	left := []string{"store/1/flush-0", "store/1/999999.sst", "raft/snapshots/9-999-1.tmp/checkpoint/000004.sst", "restore/x/1/000004.sst"}
+	left := []string{
+		"store/1/flush-0",
+		"store/1/999999.sst",
+		"raft/snapshots/9-999-1.tmp/checkpoint/000004.sst",
+		"restore/x/1/000004.sst",
+	}
 	for _, name := range left {
-		must(t, os.MkdirAll(filepath.Dir(filepath.Join(data, name)), 0o700), os.WriteFile(filepath.Join(data, name), []byte("half"), 0o600))
+		must(t, os.MkdirAll(filepath.Dir(filepath.Join(data, name)), 0o700),
+			os.WriteFile(filepath.Join(data, name), []byte("half"), 0o600))
 	}
 	c.Restart(0)
 	must(t, readRows(t, c.Node(0), 2))
@@ -130,17 +136,18 @@ func TestFollowerContinuesAfterCrashDuringTransfer(t *testing.T) {
 	image := filepath.Join(t.TempDir(), "raft")
 	copied := make(chan error, 1)
 	var once sync.Once
-	c := clustertest.New(t, 3, onDisk(), clustertest.WithStore(storage.Bolt), clustertest.WithConfig(func(i int, cfg *cluster.Config) {
-		dir := filepath.Join(cfg.DataDir, "raft")
-		if i == 2 {
-			cfg.RaftStore = storage.WAL // it allows no gaps
-			cfg.BeforeWrite = func() {
-				if streams, _ := filepath.Glob(filepath.Join(dir, "snapshots", "*[0-9]", "state.bin")); len(streams) > 0 {
-					once.Do(func() { copied <- os.CopyFS(image, os.DirFS(dir)) })
+	c := clustertest.New(t, 3, onDisk(), clustertest.WithStore(storage.Bolt),
+		clustertest.WithConfig(func(i int, cfg *cluster.Config) {
+			dir := filepath.Join(cfg.DataDir, "raft")
+			if i == 2 {
+				cfg.RaftStore = storage.WAL // it allows no gaps
+				cfg.BeforeWrite = func() {
+					if streams, _ := filepath.Glob(filepath.Join(dir, "snapshots", "*[0-9]", "state.bin")); len(streams) > 0 {
+						once.Do(func() { copied <- os.CopyFS(image, os.DirFS(dir)) })
+					}
 				}
 			}
-		}
-	}))
+		}))
 	leaveBehind(t, c, 1)
 	c.Restart(2)
 	must(t, readRows(t, c.Node(2), 1), <-copied)
@@ -151,7 +158,8 @@ func TestFollowerContinuesAfterCrashDuringTransfer(t *testing.T) {
 	putRows(t, c.Node(2), 2)
 	must(t, readRows(t, c.Node(2), 2), c.Node(2).Err())
 	poll.Until(t, "a checkpoint in place of the received file", func() bool {
-		return len(inSnapshots(t, c.DataDir(2), "state.bin")) == 0 && len(inSnapshots(t, c.DataDir(2), "checkpoint/*.sst")) > 0
+		return len(inSnapshots(t, c.DataDir(2), "state.bin")) == 0 &&
+			len(inSnapshots(t, c.DataDir(2), "checkpoint/*.sst")) > 0
 	})
 	sameState(t, c)
 }

@@ -119,13 +119,15 @@ func (s *Status) checkClocks(infos map[string]info) {
 	median := clocks[(len(clocks)-1)/2]
 	for _, name := range slices.Sorted(maps.Keys(infos)) {
 		if d := infos[name].Clock.Sub(median); d.Abs() > clockTolerance {
-			s.addProblem(fmt.Sprintf("the clock of %s is %s those of the other nodes: correct it, and run NTP on all nodes", name, describeOffset(d)))
+			s.addProblem(fmt.Sprintf("the clock of %s is %s those of the other nodes: correct it, and run NTP on all nodes",
+				name, describeOffset(d)))
 		}
 	}
 	if leader, ok := infos[s.Leader]; ok && leader.Time.Sub(median) > clockTolerance {
 		s.TimeAhead = leader.Time.Sub(median)
-		s.addProblem(fmt.Sprintf("the cluster's time is %s the nodes' clocks, so windows and tokens end early and one-time codes are refused: "+
-			"check the clocks, then run `muster cluster reset-time`", describeOffset(s.TimeAhead)))
+		s.addProblem(fmt.Sprintf(
+			"the cluster's time is %s the nodes' clocks, so windows and tokens end early and one-time codes are refused: "+
+				"check the clocks, then run `muster cluster reset-time`", describeOffset(s.TimeAhead)))
 	}
 }
 
@@ -147,7 +149,8 @@ func describeOffset(d time.Duration) string {
 // ahead or a majority of the voters does not confirm this node's clock, and otherwise the errors of RestoreSealed.
 func (n *Node) ResetTime(ctx context.Context) error {
 	size := n.disk.Snapshots.NewestBytes()
-	ctx, cancel := context.WithTimeout(ctx, n.cfg.Timing.Deadline+time.Duration(size>>20)*time.Second) // all rows are written again
+	// All rows are written again.
+	ctx, cancel := context.WithTimeout(ctx, n.cfg.Timing.Deadline+time.Duration(size>>20)*time.Second)
 	defer cancel()
 	now, err := n.catchUp(ctx, 0)
 	if err != nil {
@@ -164,10 +167,13 @@ func (n *Node) ResetTime(ctx context.Context) error {
 		}
 	})
 	if agree <= (len(voters)+1)/2 {
-		return model.Errorf(model.Conflict, "only %d of %d voters confirm the clock of %s: correct the clocks first, or ask another node; nothing was changed", agree, len(voters)+1, n.cfg.Name)
+		return model.Errorf(model.Conflict,
+			"only %d of %d voters confirm the clock of %s: correct the clocks first, or ask another node; nothing was changed",
+			agree, len(voters)+1, n.cfg.Name)
 	}
 	if now.Sub(n.cfg.Now()) <= clockTolerance {
-		return model.Errorf(model.Conflict, "the cluster's time, %s, is not ahead of the nodes' clocks: if it is wrong, correct the clocks first; nothing was changed", now.Format(time.RFC3339))
+		return model.Errorf(model.Conflict, "the cluster's time, %s, is not ahead of the nodes' clocks: "+
+			"if it is wrong, correct the clocks first; nothing was changed", now.Format(time.RFC3339))
 	}
 	if err := n.checkRoomForRestore(ctx, size, 0); err != nil {
 		return err

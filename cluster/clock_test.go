@@ -25,15 +25,20 @@ func TestTimeNeverGoesBackWhenClocksDiffer(t *testing.T) {
 	see := func(i int) time.Time {
 		t.Helper()
 		var at time.Time
-		if err := c.Node(i).Update(t.Context(), func(tx *state.Tx) error { at = tx.Now(); return increment("x")(tx) }); err != nil {
+		if err := c.Node(i).Update(t.Context(), func(tx *state.Tx) error {
+			at = tx.Now()
+			return increment("x")(tx)
+		}); err != nil {
 			t.Fatal(err)
 		}
 		v, err := c.Node(i).View(t.Context())
 		if err != nil {
 			t.Fatal(err)
 		}
-		if stamped := c.Node(i).Store().Now(); stamped.Before(latest) || v.Now().Before(stamped) || at.Add(time.Minute).Before(latest) {
-			t.Errorf("node %d: the closure saw %s, the entry is stamped %s, a read says %s; before it was %s", i, at, stamped, v.Now(), latest)
+		if stamped := c.Node(i).Store().Now(); stamped.Before(latest) ||
+			v.Now().Before(stamped) || at.Add(time.Minute).Before(latest) {
+			t.Errorf("node %d: the closure saw %s, the entry is stamped %s, a read says %s; before it was %s",
+				i, at, stamped, v.Now(), latest)
 		}
 		if d := v.Now().Sub(at).Abs(); d > time.Minute {
 			t.Errorf("node %d: the closure saw a time %s from the leader's: its own clock, or an old one", i, d)
@@ -97,13 +102,15 @@ func TestTimeThatIsAheadIsReportedAndCanBeReset(t *testing.T) {
 	expectProblem := func(text string) {
 		t.Helper()
 		s, err := c.Node(f).Status(t.Context())
-		if got := strings.Join(s.Problems, "\n"); err != nil || !strings.Contains(got, text) || (got == "") != (text == "") || (got != "" && s.Healthy) {
+		if got := strings.Join(s.Problems, "\n"); err != nil || !strings.Contains(got, text) ||
+			(got == "") != (text == "") || (got != "" && s.Healthy) {
 			t.Errorf("the status is %+v, %v; want the problem %q", s, err, text)
 		}
 	}
 	expectRefusal := func(i int, text string) {
 		t.Helper()
-		if err := c.Node(i).ResetTime(t.Context()); model.CodeOf(err) != model.Conflict || !strings.Contains(err.Error(), text) {
+		if err := c.Node(i).ResetTime(t.Context()); model.CodeOf(err) != model.Conflict ||
+			!strings.Contains(err.Error(), text) {
 			t.Errorf("got %v, want %q", err, text)
 		}
 	}

@@ -181,13 +181,17 @@ func TestIsolatedLeaderServesNothing(t *testing.T) {
 			}
 		})
 		wg.Go(func() {
-			if err := old.Update(ctx, put("x", 2)); model.CodeOf(err) != model.Unknown && model.CodeOf(err) != model.Unavailable {
+			if err := old.Update(ctx, put("x", 2)); model.CodeOf(err) != model.Unknown &&
+				model.CodeOf(err) != model.Unavailable {
 				t.Errorf("writing on the old leader: %v", err)
 			}
 		})
 	}
 	var next *cluster.Node
-	poll.Until(t, "another leader", func() bool { next = c.Leader(); return next != old })
+	poll.Until(t, "another leader", func() bool {
+		next = c.Leader()
+		return next != old
+	})
 	if err := next.Update(t.Context(), put("x", 3)); err != nil {
 		t.Fatal(err)
 	}
@@ -300,7 +304,9 @@ func TestJoiningNodeGetsSnapshot(t *testing.T) {
 }
 
 func testJoiningNodeGetsSnapshot(t *testing.T, store string) {
-	c := clustertest.New(t, 1, clustertest.WithStore(store), clustertest.WithConfig(func(_ int, cfg *cluster.Config) { cfg.Timing.TrailingLogs = 1 }))
+	c := clustertest.New(t, 1, clustertest.WithStore(store), clustertest.WithConfig(func(_ int, cfg *cluster.Config) {
+		cfg.Timing.TrailingLogs = 1
+	}))
 	for i := range 50 {
 		if err := c.Node(0).Update(t.Context(), put(fmt.Sprint(i), i)); err != nil {
 			t.Fatal(err)
@@ -341,7 +347,8 @@ func TestRemoveAndLeave(t *testing.T) {
 	poll.Until(t, "the end of its leadership", func() bool { return !c.Node(l).IsLeader() })
 	c.Kill(l)
 	c.WaitVoters(1)
-	if err := c.Leader().Leave(t.Context(), false); model.CodeOf(err) != model.Conflict || !strings.Contains(err.Error(), "only member") {
+	if err := c.Leader().Leave(t.Context(), false); model.CodeOf(err) != model.Conflict ||
+		!strings.Contains(err.Error(), "only member") {
 		t.Errorf("the last one left: %v", err)
 	}
 }
@@ -370,7 +377,8 @@ func TestStatusShowsDeadMembers(t *testing.T) {
 		t.Errorf("status %+v", s)
 	}
 	for i, m := range s.Members {
-		if m.Alive == (i == f) || m.Alive == (m.Error != "") || strings.Contains(m.Error, "not done") || m.Leader != (m.Name == s.Leader) {
+		if m.Alive == (i == f) || m.Alive == (m.Error != "") || strings.Contains(m.Error, "not done") ||
+			m.Leader != (m.Name == s.Leader) {
 			t.Errorf("member %+v", m)
 		}
 	}
@@ -402,7 +410,9 @@ func TestShutdownHandsOver(t *testing.T) {
 // given up.
 func TestHandOverToNodeWithSlowDisk(t *testing.T) {
 	t.Parallel()
-	c := clustertest.New(t, 3, clustertest.WithConfig(func(_ int, cfg *cluster.Config) { cfg.Timing.SlowWrite = time.Hour }))
+	c := clustertest.New(t, 3, clustertest.WithConfig(func(_ int, cfg *cluster.Config) {
+		cfg.Timing.SlowWrite = time.Hour
+	}))
 	for range 3 {
 		f := c.FollowerIndex()
 		c.SlowDisk(f, 120*time.Millisecond) // three writes: the term, and two for the vote
@@ -423,7 +433,9 @@ func TestHandOverToNodeWithSlowDisk(t *testing.T) {
 // the next leader instead of waiting for their timeout.
 func TestRequestsFollowLeaderChange(t *testing.T) {
 	t.Parallel()
-	c := clustertest.New(t, 3, clustertest.WithConfig(func(_ int, cfg *cluster.Config) { cfg.Timing.Attempt = 5 * time.Minute }))
+	c := clustertest.New(t, 3, clustertest.WithConfig(func(_ int, cfg *cluster.Config) {
+		cfg.Timing.Attempt = 5 * time.Minute
+	}))
 	l, f, _ := leaderAndOthers(c)
 	n := c.Node(f)
 	if err := n.Update(t.Context(), put("x", 1)); err != nil { // opens connections to the leader

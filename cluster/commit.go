@@ -54,7 +54,12 @@ func (p *proposer) Propose(ctx context.Context, c *state.Commit) (state.Result, 
 // proposeWithRetry calls propose until the outcome of the commit is known. Each attempt sends the same bytes;
 // the state machine recognizes a commit that it has already applied by its id. Duties set over, which reports
 // that their term has ended, and wait where other callers get an error.
-func (n *Node) proposeWithRetry(ctx context.Context, c *state.Commit, propose func(context.Context, []byte) (state.Result, error), over func() bool) (state.Result, error) {
+func (n *Node) proposeWithRetry(
+	ctx context.Context,
+	c *state.Commit,
+	propose func(context.Context, []byte) (state.Result, error),
+	over func() bool,
+) (state.Result, error) {
 	data := c.Encode(make([]byte, 0, c.EncodedSize()))
 	unknown := false
 	for over == nil || !over() {
@@ -122,15 +127,26 @@ var errNotLeading = fmt.Errorf("%w: this node does not lead", errNotDone)
 // timeoutError returns the error for a caller whose deadline has passed.
 func (n *Node) timeoutError(cause error, unknown bool) error {
 	if unknown {
-		return &model.Error{Code: model.Unknown, Err: cause,
-			Messages: []string{"the outcome of the write is not known; check before trying again"}}
+		return &model.Error{
+			Code:     model.Unknown,
+			Err:      cause,
+			Messages: []string{"the outcome of the write is not known; check before trying again"},
+		}
 	}
 	if errors.Is(cause, errExpired) {
-		return &model.Error{Code: model.Unavailable, Err: cause, RetryAfter: retryAfter,
-			Messages: []string{"the write was queued until its deadline; nothing was done; try again"}}
+		return &model.Error{
+			Code:       model.Unavailable,
+			Err:        cause,
+			RetryAfter: retryAfter,
+			Messages:   []string{"the write was queued until its deadline; nothing was done; try again"},
+		}
 	}
-	return &model.Error{Code: model.Unavailable, Err: cause, RetryAfter: retryAfter,
-		Messages: []string{"the cluster has no leader that this node can reach; nothing was done; try again"}}
+	return &model.Error{
+		Code:       model.Unavailable,
+		Err:        cause,
+		RetryAfter: retryAfter,
+		Messages:   []string{"the cluster has no leader that this node can reach; nothing was done; try again"},
+	}
 }
 
 // backOff waits a moment before the next attempt. It returns an error if ctx has ended or the node stops.

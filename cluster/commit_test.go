@@ -33,7 +33,10 @@ func TestTooLargeCommitIsRefused(t *testing.T) {
 	c := clustertest.New(t, 3)
 	for i, n := range c.Nodes() {
 		large := putWide(fmt.Sprint("large", i), state.MaxLargeCommit-1024)
-		if err := n.Update(t.Context(), func(tx *state.Tx) error { tx.AllowLarge(); return large(tx) }); err != nil {
+		if err := n.Update(t.Context(), func(tx *state.Tx) error {
+			tx.AllowLarge()
+			return large(tx)
+		}); err != nil {
 			t.Errorf("a large commit on node %d: %v", i, err)
 		}
 		if err := n.Update(t.Context(), putWide(fmt.Sprint("fits", i), state.MaxCommit-1024)); err != nil {
@@ -45,7 +48,8 @@ func TestTooLargeCommitIsRefused(t *testing.T) {
 			}
 			return putWide("beyond", state.MaxCommit)(tx)
 		})
-		if model.CodeOf(err) != model.TooLarge || !strings.Contains(err.Error(), fmt.Sprint(state.MaxCommit)) || !strings.Contains(err.Error(), "split the change") {
+		if model.CodeOf(err) != model.TooLarge || !strings.Contains(err.Error(), fmt.Sprint(state.MaxCommit)) ||
+			!strings.Contains(err.Error(), "split the change") {
 			t.Errorf("on %s: %v", n.Name(), err)
 		}
 	}
@@ -67,7 +71,9 @@ func TestTooLargeCommitIsRefused(t *testing.T) {
 
 // blockedCluster returns a cluster whose leader's log is blocked until release is called. The leader keeps its
 // leadership.
-func blockedCluster(t *testing.T, timing func(*cluster.Timing)) (c *clustertest.Cluster, leader, follower int, release func()) {
+func blockedCluster(
+	t *testing.T, timing func(*cluster.Timing),
+) (c *clustertest.Cluster, leader, follower int, release func()) {
 	t.Helper()
 	c = clustertest.New(t, 3, clustertest.WithConfig(func(_ int, cfg *cluster.Config) {
 		cfg.Timing.SlowWrite = time.Hour
@@ -188,7 +194,10 @@ func TestRepeatedCommitTakesEffectOnce(t *testing.T) {
 	for i, n := range c.Nodes() {
 		name := fmt.Sprint("x", i)
 		tries := 0
-		err := n.UpdateWithFaults(t.Context(), nil, func(try int) bool { tries++; return try < 3 }, increment(name))
+		err := n.UpdateWithFaults(t.Context(), nil, func(try int) bool {
+			tries++
+			return try < 3
+		}, increment(name))
 		if err != nil {
 			t.Fatal(err)
 		}
@@ -273,7 +282,10 @@ func TestRepeatedTooOldCommitIsUnknown(t *testing.T) {
 				t.Error(err)
 			}
 			return true
-		}, nil, func(tx *state.Tx) error { runs++; return increment(name)(tx) })
+		}, nil, func(tx *state.Tx) error {
+			runs++
+			return increment(name)(tx)
+		})
 		if model.CodeOf(err) != model.Unknown || !strings.Contains(err.Error(), "check before trying again") {
 			t.Errorf("on %s: %v", n.Name(), err)
 		}

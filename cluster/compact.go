@@ -21,17 +21,20 @@ func (n *Node) snapshotDue(grown int64) bool {
 		return true
 	}
 	if n.transfers.running.Load() > 0 {
-		return uint64(grown) >= sendingLimit(n.cfg.Timing.SnapshotBytes, uint64(n.disk.Snapshots.NewestBytes()), n.disk.Disk.Low())
+		return uint64(grown) >= sendingLimit(n.cfg.Timing.SnapshotBytes,
+			uint64(n.disk.Snapshots.NewestBytes()), n.disk.Disk.Low())
 	}
 	_, written := n.disk.Snapshots.Newest()
-	if n.disk.Disk.Low() && !written.IsZero() && time.Since(written) > n.cfg.Timing.Collect/6 { // old snapshots keep the files of deleted rows
+	// old snapshots keep the files of deleted rows
+	if n.disk.Disk.Low() && !written.IsZero() && time.Since(written) > n.cfg.Timing.Collect/6 {
 		return true
 	}
 	return uint64(grown) >= n.cfg.Timing.SnapshotBytes
 }
 
-// sendingLimit returns how many bytes the log may grow by while a follower gets a snapshot. The follower needs the entries after that,
-// or it gets one snapshot after another. Only a log that is larger than the state is worth less to it than a new snapshot.
+// sendingLimit returns how many bytes the log may grow by while a follower gets a snapshot. The follower needs the
+// entries after that, or it gets one snapshot after another. Only a log that is larger than the state is worth less to
+// it than a new snapshot.
 func sendingLimit(usual, state uint64, lowOnDisk bool) uint64 {
 	if lowOnDisk {
 		return sendingFactor * usual

@@ -35,7 +35,9 @@ func snapshotIndex(t *testing.T, dir string) (newest uint64) {
 // A few large commits cause snapshots. The log's size before a restart counts as well.
 func TestSnapshotsAreTakenByLogSize(t *testing.T) {
 	t.Parallel()
-	c := clustertest.New(t, 1, clustertest.WithConfig(func(_ int, cfg *cluster.Config) { cfg.Timing.SnapshotBytes = 256 << 10 }))
+	c := clustertest.New(t, 1, clustertest.WithConfig(func(_ int, cfg *cluster.Config) {
+		cfg.Timing.SnapshotBytes = 256 << 10
+	}))
 	large := strings.Repeat("x", 40<<10)
 	for i := range 4 { // each counts twice, since the name is also the key
 		if err := c.Node(0).Update(t.Context(), put(fmt.Sprint(large, i), i)); err != nil {

@@ -105,7 +105,8 @@ type Timing struct {
 	SegmentBytes  int           // size of each file of storage.WAL, which is allocated at once; 16 MiB
 }
 
-var errName = errors.New("a node's name is 1 to 63 lower-case letters, digits, dots and dashes, and begins and ends with a letter or digit")
+var errName = errors.New(
+	"a node's name is 1 to 63 lower-case letters, digits, dots and dashes, and begins and ends with a letter or digit")
 
 func validName(name string) error {
 	if len(name) > 63 || !regexp.MustCompile(`^[a-z0-9]([a-z0-9.-]*[a-z0-9])?$`).MatchString(name) {
@@ -138,7 +139,8 @@ func (c Config) withDefaults() (Config, error) {
 		return c, errors.New("no data directory is given")
 	}
 	if c.Bootstrap.Expect > 1 && c.Bootstrap.Token != "" {
-		return c, errors.New("a node either creates a cluster with others or joins one: give an expected number or a join token, not both")
+		return c, errors.New(
+			"a node either creates a cluster with others or joins one: give an expected number or a join token, not both")
 	}
 	setDefault(&c.RaftStore, cmp.Or(storage.StoreIn(filepath.Join(c.DataDir, "raft")), storage.WAL))
 	if c.RaftStore != storage.Bolt && c.RaftStore != storage.WAL {

@@ -7,7 +7,8 @@ import (
 	"github.com/muster-hq/muster/fsm/state"
 )
 
-// A collection of contents reads all rows. The pause after it is collectRest times its duration, so it takes a small share of a core.
+// A collection of contents reads all rows. The pause after it is collectRest times its duration, so it takes a small
+// share of a core.
 const (
 	collectRest      = 100
 	collectLatest    = 24          // times Timing.Collect
@@ -36,7 +37,9 @@ func (n *Node) collectContents(ctx context.Context, lead *Lead) error {
 		if elapsed < collectRemembers {
 			continue
 		}
-		if err := lead.Update(ctx, func(tx *state.Tx) error { return state.PutNextCollection(tx, tx.Now().Add(rest)) }); err != nil {
+		if err := lead.Update(ctx, func(tx *state.Tx) error {
+			return state.PutNextCollection(tx, tx.Now().Add(rest))
+		}); err != nil {
 			return err
 		}
 	}

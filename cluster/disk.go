@@ -24,7 +24,8 @@ func (n *Node) diskChecker() func(context.Context) {
 			logged = ""
 			return
 		}
-		if !n.IsLeader() || len(n.otherVoters()) == 0 || w.Stuck() > 0 { // while the disk is stuck, raft cannot transfer the leadership; see stalled
+		// While the disk is stuck, raft cannot transfer the leadership; see stalled.
+		if !n.IsLeader() || len(n.otherVoters()) == 0 || w.Stuck() > 0 {
 			return
 		}
 		if err := n.handOverToBetterDisk(ctx, problem); err != nil && logged != err.Error() {
@@ -34,7 +35,8 @@ func (n *Node) diskChecker() func(context.Context) {
 	}
 }
 
-// stateBytes returns the size of the state. A snapshot also has the rows that stay in memory, but not those written since.
+// stateBytes returns the size of the state. A snapshot also has the rows that stay in memory, but not those written
+// since.
 func (n *Node) stateBytes() int64 {
 	return max(n.disk.Snapshots.NewestBytes(), n.store.DiskBytes()+n.store.BufferedBytes())
 }
@@ -61,7 +63,8 @@ func (n *Node) checkSpace() {
 
 func (n *Node) lowDiskWarning() string {
 	free, total, _ := n.cfg.Disk.Space(n.cfg.DataDir) // checkSpace reports an error
-	return fmt.Sprintf("the cluster refuses new data, since this node's disk has %d MiB free and needs %d MiB: make room, or enlarge it",
+	return fmt.Sprintf(
+		"the cluster refuses new data, since this node's disk has %d MiB free and needs %d MiB: make room, or enlarge it",
 		free>>20, storage.Needed(n.stateBytes(), total)>>20)
 }
 
@@ -71,7 +74,9 @@ func (n *Node) noRoom() error {
 	low := n.disk.Disk.Low()
 	for _, m := range n.Members() {
 		if m.LowOnDisk && m.Name != n.cfg.Name {
-			low = low || n.gossip == nil || slices.ContainsFunc(n.gossip.Members(), func(g gossip.Member) bool { return g.Name == m.Name })
+			low = low || n.gossip == nil || slices.ContainsFunc(n.gossip.Members(), func(g gossip.Member) bool {
+				return g.Name == m.Name
+			})
 		}
 	}
 	if !low {

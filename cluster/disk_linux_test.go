@@ -147,7 +147,9 @@ func TestTornSnapshot(t *testing.T) {
 }
 
 func testTornSnapshot(t *testing.T, store string) {
-	c := clustertest.New(t, 1, clustertest.WithStore(store), clustertest.WithConfig(func(_ int, cfg *cluster.Config) { cfg.Timing.TrailingLogs = 10 }))
+	c := clustertest.New(t, 1, clustertest.WithStore(store), clustertest.WithConfig(func(_ int, cfg *cluster.Config) {
+		cfg.Timing.TrailingLogs = 10
+	}))
 	acked := 0
 	write := func(n int) {
 		for range n {

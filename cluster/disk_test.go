@@ -70,10 +70,12 @@ func TestLeaderHandsOverWhenDiskIsNearlyFull(t *testing.T) {
 	free[l].Store(60 << 20)
 	poll.Until(t, "another leader", func() bool { return c.LeaderIndex() != l && !c.Node(l).IsLeader() })
 	err := c.Node(l).Ready()
-	if model.CodeOf(err) != model.Unavailable || !strings.Contains(err.Error(), "nearly full: 61440 KiB of 20480 MiB are free") {
+	if model.CodeOf(err) != model.Unavailable ||
+		!strings.Contains(err.Error(), "nearly full: 61440 KiB of 20480 MiB are free") {
 		t.Errorf("the node with the full disk says of itself: %v", err)
 	}
-	poll.Until(t, "the status to show the full disk of that node only", func() bool { // a change of the leader ends requests to the old one
+	// A change of the leader ends requests to the old one.
+	poll.Until(t, "the status to show the full disk of that node only", func() bool {
 		s, err := c.Leader().Status(t.Context())
 		if err != nil {
 			t.Fatal(err)
@@ -118,7 +120,9 @@ func TestLeaderChangesWhenDiskIsStuck(t *testing.T) {
 	t.Parallel()
 	stores(t, func(t *testing.T, store string) {
 		var free space
-		c := clustertest.New(t, 3, clustertest.WithStore(store), free.option(func(tm *cluster.Timing) { tm.SlowWrite = 400 * time.Millisecond }))
+		c := clustertest.New(t, 3, clustertest.WithStore(store), free.option(func(tm *cluster.Timing) {
+			tm.SlowWrite = 400 * time.Millisecond
+		}))
 		acked, stop := keepWriting(t, c)
 		l := c.LeaderIndex()
 		release := c.HoldDisk(l)

@@ -105,7 +105,8 @@ func (n *Node) mustElect(ctx context.Context, gone string) bool {
 		}
 		if o.GoneLeader == gone {
 			agree++
-			best = best && cmp.Or(cmp.Compare(self.LastTerm, o.LastTerm), cmp.Compare(self.LastIndex, o.LastIndex), cmp.Compare(self.Name, o.Name)) > 0
+			best = best && cmp.Or(cmp.Compare(self.LastTerm, o.LastTerm), cmp.Compare(self.LastIndex, o.LastIndex),
+				cmp.Compare(self.Name, o.Name)) > 0
 		}
 	}
 	return best && agree > voters/2

@@ -26,7 +26,9 @@ func TestElectionBeginsEarlyWhenLeaderProcessEnds(t *testing.T) {
 	}
 	term := c.Node(0).Store().Term()
 	c.Kill(0)
-	poll.Until(t, "another term", func() bool { return c.Node(1).Store().Term() > term || c.Node(2).Store().Term() > term })
+	poll.Until(t, "another term", func() bool {
+		return c.Node(1).Store().Term() > term || c.Node(2).Store().Term() > term
+	})
 }
 
 func TestStatusCountsElectionsOfAllLeaders(t *testing.T) {

@@ -27,7 +27,8 @@ func (n *Node) checkFormed() error {
 	if !n.forming.Load() {
 		return nil
 	}
-	return model.Errorf(model.Unavailable, "the cluster is new, and waits until all %d expected nodes have a vote", n.cfg.Bootstrap.Expect)
+	return model.Errorf(model.Unavailable, "the cluster is new, and waits until all %d expected nodes have a vote",
+		n.cfg.Bootstrap.Expect)
 }
 
 // waitFormed waits until checkFormed returns nil. It returns false if ctx has ended.
@@ -44,7 +45,8 @@ func (s *Status) checkVoters(infos map[string]info) {
 		expect = max(expect, in.Expect)
 	}
 	if s.Voters < expect {
-		s.addProblem(fmt.Sprintf("only %d of %d expected nodes have a vote: start the missing ones (a removed node needs an empty data directory), "+
-			"or lower --bootstrap-expect on all nodes", s.Voters, expect))
+		s.addProblem(fmt.Sprintf(
+			"only %d of %d expected nodes have a vote: start the missing ones (a removed node needs an empty data directory), "+
+				"or lower --bootstrap-expect on all nodes", s.Voters, expect))
 	}
 }

@@ -103,7 +103,8 @@ func TestNewNodesFormNoSecondCluster(t *testing.T) {
 		return len(c.Leader().Members()) == 2
 	})
 	c.WaitVoters(2)
-	if s, err := c.Leader().Status(t.Context()); err != nil || s.Healthy || !strings.Contains(strings.Join(s.Problems, ""), "only 2 of 3 expected") {
+	if s, err := c.Leader().Status(t.Context()); err != nil || s.Healthy ||
+		!strings.Contains(strings.Join(s.Problems, ""), "only 2 of 3 expected") {
 		t.Errorf("two voters of three expected have the status %+v, %v", s, err)
 	}
 	silent := c.Node(0).ClusterAddr()
@@ -133,20 +134,26 @@ func TestEveryNodeCanBeReplacedWithTheSameArguments(t *testing.T) {
 		emptyDisk(c, i)()
 	}
 	expectEverywhere(t, c, "x", 1)
-	poll.Until(t, "a healthy cluster", func() bool { s, err := c.Leader().Status(t.Context()); return err == nil && s.Healthy })
+	poll.Until(t, "a healthy cluster", func() bool {
+		s, err := c.Leader().Status(t.Context())
+		return err == nil && s.Healthy
+	})
 }
 
 // The founder's duties would write to one disk only.
 func TestNewClusterServesOnceAllExpectedNodesVote(t *testing.T) {
 	t.Parallel()
 	var voters atomic.Int64
-	duty := cluster.NamedDuty{Name: "count", Run: func(ctx context.Context, lead *cluster.Lead) error {
-		s, err := cluster.NodeOf(lead).Status(ctx)
-		if err == nil {
-			voters.CompareAndSwap(0, int64(s.Voters))
-		}
-		return err
-	}}
+	duty := cluster.NamedDuty{
+		Name: "count",
+		Run: func(ctx context.Context, lead *cluster.Lead) error {
+			s, err := cluster.NodeOf(lead).Status(ctx)
+			if err == nil {
+				voters.CompareAndSwap(0, int64(s.Voters))
+			}
+			return err
+		},
+	}
 	clustertest.New(t, 3, clustertest.Together(), clustertest.StableLeader(),
 		clustertest.WithConfig(func(_ int, cfg *cluster.Config) { cfg.Duties = []cluster.NamedDuty{duty} }))
 	poll.Until(t, "the duty", func() bool { return voters.Load() > 0 })
@@ -159,7 +166,10 @@ func TestMissingKeyIsAnErrorOnlyIfItStaysMissing(t *testing.T) {
 	t.Parallel()
 	var logs nodeLogs
 	c := clustertest.New(t, 1, logs.option())
-	poll.Until(t, "a cluster key", func() bool { s, err := c.Node(0).Status(t.Context()); return err == nil && s.Key.Active != "" })
+	poll.Until(t, "a cluster key", func() bool {
+		s, err := c.Node(0).Status(t.Context())
+		return err == nil && s.Key.Active != ""
+	})
 	c.Kill(0)
 	if err := os.Remove(cluster.ClusterKeyPath(c.DataDir(0))); err != nil {
 		t.Fatal(err)

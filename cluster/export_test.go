@@ -65,7 +65,10 @@ func OpenTermWithRetry(ctx context.Context, n *Node, refuse func(try int) error)
 func (n *Node) NewEpoch() error { return n.command(fsm.Entry{Kind: fsm.KindEpoch}) }
 
 // LogGrowth returns by how many bytes a node's log has grown since its last snapshot.
-func LogGrowth(n *Node) int64 { bytes, _ := n.disk.Growth(); return bytes }
+func LogGrowth(n *Node) int64 {
+	bytes, _ := n.disk.Growth()
+	return bytes
+}
 
 // FirstLogIndex returns the index of the first entry in the node's log.
 func (n *Node) FirstLogIndex() (uint64, error) { return n.disk.FirstIndex() }
@@ -93,7 +96,11 @@ func (n *Node) HandleReadIndex(ctx context.Context, term uint64, from string, fr
 // writes.
 func AppendToken(n *Node, id string) error {
 	c, err := n.store.Attempt(state.TxOptions{}, func(tx *state.Tx) error {
-		return state.Put(tx, &joinToken{JoinToken: JoinToken{ID: id, Created: n.store.Now(), Expires: n.store.Now().Add(time.Hour)}})
+		return state.Put(tx, &joinToken{JoinToken: JoinToken{
+			ID:      id,
+			Created: n.store.Now(),
+			Expires: n.store.Now().Add(time.Hour),
+		}})
 	})
 	if err != nil {
 		return err
@@ -121,7 +128,13 @@ func (n *Node) Forward(ctx context.Context, commit []byte) error {
 // CatchUpWithEpochs runs catchUp on a copy of n, for which the leader reports these epochs in turn. It returns
 // the number of requests.
 func CatchUpWithEpochs(ctx context.Context, n *Node, epochs ...uint64) (asked int, err error) {
-	like := &Node{cfg: n.cfg, log: n.log, store: n.store, freshness: freshness{base: time.Now()}, done: make(chan struct{})}
+	like := &Node{
+		cfg:       n.cfg,
+		log:       n.log,
+		store:     n.store,
+		freshness: freshness{base: time.Now()},
+		done:      make(chan struct{}),
+	}
 	like.reads = &sharedRequest{send: func(context.Context) (readIndex, error) {
 		epoch := epochs[min(asked, len(epochs)-1)]
 		asked++

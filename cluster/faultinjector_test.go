@@ -57,7 +57,9 @@ func (c *faultInjector) read(r state.Reader, object string) observation {
 }
 
 // write performs an operation, or only claims to, or performs it twice.
-func (c *faultInjector) write(ctx context.Context, n *cluster.Node, object string, in operation, key string, out *observation) error {
+func (c *faultInjector) write(
+	ctx context.Context, n *cluster.Node, object string, in operation, key string, out *observation,
+) error {
 	if c.next("lost write", in.kind) {
 		v, err := n.View(ctx)
 		if err == nil {
@@ -83,7 +85,8 @@ func (c *faultInjector) repeat(ctx context.Context, n *cluster.Node, object stri
 			return err
 		}
 		s := observe(v, object)
-		if in.kind == opAppend || (in.kind == opWrite && s.register != in.value) || (in.kind == opEdit && !strings.HasSuffix(s.list, last)) {
+		if in.kind == opAppend || (in.kind == opWrite && s.register != in.value) ||
+			(in.kind == opEdit && !strings.HasSuffix(s.list, last)) {
 			var again observation
 			return n.Update(ctx, perform(object, in, "", &again))
 		}

@@ -49,7 +49,10 @@ func TestClustersStaySeparateWhenTheyGossip(t *testing.T) {
 	target := c[0].Leader()
 	for _, n := range c[1].Nodes() { // as with a wrong address in the configuration
 		g, err := gossip.Start(gossip.Config{
-			Name: n.Name(), Bind: "127.0.0.1:0", Key: make([]byte, 32), Meta: gossip.Meta{Cluster: n.ClusterID(), ClusterAddr: n.ClusterAddr()},
+			Name: n.Name(),
+			Bind: "127.0.0.1:0",
+			Key:  make([]byte, 32),
+			Meta: gossip.Meta{Cluster: n.ClusterID(), ClusterAddr: n.ClusterAddr()},
 		})
 		if err != nil {
 			t.Fatal(err)

@@ -100,7 +100,8 @@ func testFullDisk(t *testing.T, store string) {
 					}
 				}
 			}
-			if err := c.Node(full).Err(); err == nil || !errors.Is(err, syscall.ENOSPC) || !strings.Contains(err.Error(), "make room") || !strings.Contains(err.Error(), disk) {
+			if err := c.Node(full).Err(); err == nil || !errors.Is(err, syscall.ENOSPC) ||
+				!strings.Contains(err.Error(), "make room") || !strings.Contains(err.Error(), disk) {
 				t.Errorf("the node ended with: %v", err)
 			}
 			c.Kill(full) // as the server would
@@ -184,7 +185,8 @@ func TestFullDiskDuringFlushAndSnapshot(t *testing.T) {
 			_ = n.Snapshot() // fails, unless a compaction has just freed space
 		}
 	}
-	if err := n.Err(); !errors.Is(err, state.ErrStorage) || !strings.Contains(err.Error(), "make room") || strings.Contains(err.Error(), "damaged") {
+	if err := n.Err(); !errors.Is(err, state.ErrStorage) || !strings.Contains(err.Error(), "make room") ||
+		strings.Contains(err.Error(), "damaged") {
 		t.Errorf("the node ended with: %v", err)
 	}
 	c.Kill(0)

@@ -151,10 +151,11 @@ func (n *Node) RotateGossipKey(ctx context.Context) error {
 	if err != nil {
 		return err
 	}
-	return n.waitFor(ctx, "the gossip key is not yet rotated on all members; the rotation continues in the background", func(v *state.View) bool {
-		r, ok := state.Get[gossipRing](v, gossipRingKey)
-		return ok && r.Round > round && !r.rotating() && !r.Asked
-	})
+	return n.waitFor(ctx, "the gossip key is not yet rotated on all members; the rotation continues in the background",
+		func(v *state.View) bool {
+			r, ok := state.Get[gossipRing](v, gossipRingKey)
+			return ok && r.Round > round && !r.rotating() && !r.Asked
+		})
 }
 
 // askForGossipKey makes the leader begin a rotation, after the one that is in progress. The row must exist.

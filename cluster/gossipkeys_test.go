@@ -51,7 +51,9 @@ func TestGossipKeysRotate(t *testing.T) {
 	}
 	others := c.Nodes()
 	for _, n := range others {
-		poll.Until(t, "the others to miss it", func() bool { return !slices.Contains(n.AliveNodes(), "node-"+string(rune('0'+away))) })
+		poll.Until(t, "the others to miss it", func() bool {
+			return !slices.Contains(n.AliveNodes(), "node-"+string(rune('0'+away)))
+		})
 	}
 	if now := key(away); !bytes.Equal(now, old) {
 		t.Fatal("the node that was away has the new key: this proves nothing")

@@ -87,7 +87,13 @@ func perform(object string, in operation, key string, out *observation) func(tx 
 		if err := write(tx, object, in, out); err != nil || key == "" {
 			return err
 		}
-		return state.Put(tx, &answer{Name: key, Register: out.register, List: out.list, Length: out.length, LengthOnly: out.lengthOnly})
+		return state.Put(tx, &answer{
+			Name:       key,
+			Register:   out.register,
+			List:       out.list,
+			Length:     out.length,
+			LengthOnly: out.lengthOnly,
+		})
 	}
 }
 
@@ -100,7 +106,11 @@ func write(tx *state.Tx, object string, in operation, out *observation) error {
 		*out = observe(tx, object)
 		return state.Put(tx, &element{List: object, Place: max(out.length-1, 0), Value: in.value})
 	default:
-		*out = observation{register: count(tx, object), length: len(state.Keys[element](tx, "list/"+object)), lengthOnly: true}
+		*out = observation{
+			register:   count(tx, object),
+			length:     len(state.Keys[element](tx, "list/"+object)),
+			lengthOnly: true,
+		}
 		return state.Put(tx, &element{List: object, Place: out.length, Value: in.value})
 	}
 }
@@ -119,7 +129,8 @@ var objectModel = porcupine.Model{
 		s := before.(object)
 		in := input.(operation)
 		out := output.(observation)
-		if !out.unknown && (out.register != s.register || (out.lengthOnly && out.length != strings.Count(s.list, ",")) || (!out.lengthOnly && out.list != s.list)) {
+		if !out.unknown && (out.register != s.register || (out.lengthOnly && out.length != strings.Count(s.list, ",")) ||
+			(!out.lengthOnly && out.list != s.list)) {
 			return false, s
 		}
 		value := fmt.Sprintf("%d,", in.value)
@@ -179,7 +190,8 @@ func (h *history) check() (porcupine.CheckResult, string) {
 		if op.Return != math.MaxInt64 {
 			end = fmt.Sprint(time.Duration(op.Return))
 		}
-		fmt.Fprintf(&b, "%s..%s client %d %s\n", time.Duration(op.Call), end, op.ClientId, objectModel.DescribeOperation(op.Input, op.Output))
+		fmt.Fprintf(&b, "%s..%s client %d %s\n",
+			time.Duration(op.Call), end, op.ClientId, objectModel.DescribeOperation(op.Input, op.Output))
 	}
 	return res, b.String()
 }
@@ -193,17 +205,28 @@ func TestCheckerFindsErrors(t *testing.T) {
 		return porcupine.Operation{Input: operation{kind, value}, Output: full(register, list), Call: call, Return: ret}
 	}
 	partly := func(call, ret int64, value, length int) porcupine.Operation {
-		return porcupine.Operation{Input: operation{opAppend, value}, Output: observation{length: length, lengthOnly: true}, Call: call, Return: ret}
+		return porcupine.Operation{
+			Input:  operation{opAppend, value},
+			Output: observation{length: length, lengthOnly: true},
+			Call:   call,
+			Return: ret,
+		}
 	}
 	unknown := func(call int64, kind opKind, value int) porcupine.Operation {
-		return porcupine.Operation{Input: operation{kind, value}, Output: observation{unknown: true}, Call: call, Return: math.MaxInt64}
+		return porcupine.Operation{
+			Input:  operation{kind, value},
+			Output: observation{unknown: true},
+			Call:   call,
+			Return: math.MaxInt64,
+		}
 	}
 	for name, c := range map[string]struct {
 		ops  []porcupine.Operation
 		good bool
 	}{
 		"one after the other": {[]porcupine.Operation{
-			op(1, 2, opWrite, 7, 0, ""), op(3, 4, opAppend, 8, 7, ""), op(5, 6, opEdit, 9, 7, "8,"), op(7, 8, opRead, 0, 7, "9,")}, true},
+			op(1, 2, opWrite, 7, 0, ""), op(3, 4, opAppend, 8, 7, ""), op(5, 6, opEdit, 9, 7, "8,"),
+			op(7, 8, opRead, 0, 7, "9,")}, true},
 		"unknown, and it happened": {[]porcupine.Operation{
 			unknown(1, opAppend, 8), op(3, 4, opRead, 0, 0, ""), op(5, 6, opRead, 0, 0, "8,")}, true},
 		"unknown, and it never happened": {[]porcupine.Operation{

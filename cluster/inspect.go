@@ -105,7 +105,11 @@ func (f *DataDir) Log(from, to uint64, each func(LogLine) error) error {
 		for end <= min(to, replaced) && f.absent(end) {
 			end++
 		}
-		line := LogLine{Index: i, Kind: "absent", Detail: fmt.Sprintf("up to %d: the snapshot of entry %d replaced them", end-1, replaced)}
+		line := LogLine{
+			Index:  i,
+			Kind:   "absent",
+			Detail: fmt.Sprintf("up to %d: the snapshot of entry %d replaced them", end-1, replaced),
+		}
 		if end == i {
 			line = f.line(i)
 		} else {
@@ -178,9 +182,23 @@ func (f *DataDir) line(i uint64) LogLine {
 }
 
 func commitLine(c *state.Commit) CommitLine {
-	l := CommitLine{ID: c.ID.String(), Base: c.Base, Epoch: c.Epoch, Term: c.Term, Schema: c.Schema, Actor: c.Actor, Reads: len(c.Reads)}
+	l := CommitLine{
+		ID:     c.ID.String(),
+		Base:   c.Base,
+		Epoch:  c.Epoch,
+		Term:   c.Term,
+		Schema: c.Schema,
+		Actor:  c.Actor,
+		Reads:  len(c.Reads),
+	}
 	for _, w := range c.Writes {
-		l.Writes = append(l.Writes, WriteLine{Table: w.Table, Key: w.Key, Delete: w.Delete, Fresh: w.Create, Bytes: len(w.Value)})
+		l.Writes = append(l.Writes, WriteLine{
+			Table:  w.Table,
+			Key:    w.Key,
+			Delete: w.Delete,
+			Fresh:  w.Create,
+			Bytes:  len(w.Value),
+		})
 	}
 	return l
 }
@@ -189,7 +207,8 @@ func commitLine(c *state.Commit) CommitLine {
 // entry. Notes list what was skipped. The last entries may never have been committed.
 func (f *DataDir) State() (view *state.View, notes []string, err error) {
 	var stopped error // set by the goroutine that reads, since a store without a directory does nothing in the background
-	machine, store, err := newMachine(f.given, state.Options{}, slog.New(slog.DiscardHandler), func(err error) { stopped = err })
+	machine, store, err := newMachine(f.given, state.Options{},
+		slog.New(slog.DiscardHandler), func(err error) { stopped = err })
 	if err != nil {
 		return nil, nil, err
 	}
@@ -210,7 +229,10 @@ func (f *DataDir) State() (view *state.View, notes []string, err error) {
 		}
 		notes = append(notes, fmt.Sprintf("the snapshot %s was skipped: %v", m.ID, err))
 	}
-	apply := func(e *raft.Log) error { machine.Apply(e); return stopped }
+	apply := func(e *raft.Log) error {
+		machine.Apply(e)
+		return stopped
+	}
 	if note := f.replay(apply, next); note != "" {
 		notes = append(notes, note)
 	}

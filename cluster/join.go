@@ -44,7 +44,9 @@ func (t token) encode() (string, error) {
 	return tokenPrefix + base64.RawURLEncoding.EncodeToString(b), nil
 }
 
-var errToken = model.Errorf(model.Invalid, "this is not a join token: it must be the one line that `muster cluster token` printed, which begins with %q", tokenPrefix)
+var errToken = model.Errorf(model.Invalid,
+	"this is not a join token: it must be the one line that `muster cluster token` printed, which begins with %q",
+	tokenPrefix)
 
 func decodeToken(text string) (token, error) {
 	rest, ok := strings.CutPrefix(strings.TrimSpace(text), tokenPrefix)
@@ -112,7 +114,12 @@ const joinTimeout = 5 * time.Second
 
 // serveJoin answers the requests on Join connections, a few at a time, until the listener is closed. It verifies the
 // proof of a request, and adds its own only if that was right: a client without the secret learns nothing about it.
-func serveJoin(ln net.Listener, cfg Config, secret *joinSecret, answer func(req joinRequest, remote string) *joinAnswer) {
+func serveJoin(
+	ln net.Listener,
+	cfg Config,
+	secret *joinSecret,
+	answer func(req joinRequest, remote string) *joinAnswer,
+) {
 	var wg sync.WaitGroup
 	defer wg.Wait()
 	slots := make(chan struct{}, 8)
@@ -128,7 +135,10 @@ func serveJoin(ln net.Listener, cfg Config, secret *joinSecret, answer func(req 
 			continue
 		}
 		wg.Go(func() {
-			defer func() { _ = c.Close(); <-slots }()
+			defer func() {
+				_ = c.Close()
+				<-slots
+			}()
 			_ = c.SetDeadline(time.Now().Add(cfg.Timing.Deadline))
 			_ = c.SetReadDeadline(time.Now().Add(joinTimeout))
 			var req joinRequest
@@ -140,7 +150,8 @@ func serveJoin(ln net.Listener, cfg Config, secret *joinSecret, answer func(req 
 			if len(req.Proof) > 0 {
 				asker, answerer, err := secret.proofs(c)
 				if err != nil {
-					cfg.Log.Warn("a node wants to join with a secret, and this node has none", "remote", c.RemoteAddr().String(), "error", err)
+					cfg.Log.Warn("a node wants to join with a secret, and this node has none",
+						"remote", c.RemoteAddr().String(), "error", err)
 				} else if hmac.Equal(req.Proof, asker) {
 					req.proven = true
 					own = answerer
@@ -191,7 +202,8 @@ func (n *Node) acceptNode(ctx context.Context, req joinRequest) (*joinAnswer, er
 		return nil, model.Errorf(model.Invalid, "the cluster address %v", err)
 	}
 	if !n.awaitLeader(ctx) { // the node logs the reason, and asks again
-		return nil, model.Errorf(model.Unavailable, "it has no leader: start a majority of its voters, or see `muster cluster recover` if they are lost")
+		return nil, model.Errorf(model.Unavailable,
+			"it has no leader: start a majority of its voters, or see `muster cluster recover` if they are lost")
 	}
 	ans := &joinAnswer{}
 	err := n.Update(ctx, func(tx *state.Tx) (err error) {
@@ -261,7 +273,14 @@ func currentGossipKey(r state.Reader) ([]byte, error) {
 
 // joiningMember returns the row that a joining node asks for.
 func joiningMember(cfg Config, self peerAddr, instance string) Member {
-	return Member{Name: cfg.Name, Instance: instance, ClusterAddr: self.Cluster, APIAddr: cfg.APIAddr, Version: cfg.Version, Schema: cfg.Schema}
+	return Member{
+		Name:        cfg.Name,
+		Instance:    instance,
+		ClusterAddr: self.Cluster,
+		APIAddr:     cfg.APIAddr,
+		Version:     cfg.Version,
+		Schema:      cfg.Schema,
+	}
 }
 
 // join requests a node's identity from a cluster. It writes nothing.
@@ -332,7 +351,12 @@ func (a *joinAnswer) identity(name string) (*identity, error) {
 	if len(cas) == 0 {
 		return nil, fmt.Errorf("the cluster's authority: %w", cmp.Or(err, pki.ErrNotFound))
 	}
-	b := &identity{record: record{Node: name, Mode: modeJoin, Peers: a.Peers, AuthorityStep: a.CAStep}, cas: cas, gossipKey: a.GossipKey, clock: a.Clock}
+	b := &identity{
+		record:    record{Node: name, Mode: modeJoin, Peers: a.Peers, AuthorityStep: a.CAStep},
+		cas:       cas,
+		gossipKey: a.GossipKey,
+		clock:     a.Clock,
+	}
 	if len(a.Keys) > 0 {
 		if b.given, err = seal.ParseKeyring(a.Keys); err != nil {
 			return nil, fmt.Errorf("the cluster's keys: %w", err)

@@ -88,7 +88,11 @@ func TestWrongTokensAreRefused(t *testing.T) {
 	if err == nil || !strings.Contains(err.Error(), "choose another name") {
 		t.Errorf("a name that is taken: %v", err)
 	}
-	if _, err := open(t, cluster.Config{Name: "joiner", DataDir: dir, Bootstrap: cluster.Bootstrap{Token: good}}); err != nil {
+	if _, err := open(t, cluster.Config{
+		Name:      "joiner",
+		DataDir:   dir,
+		Bootstrap: cluster.Bootstrap{Token: good},
+	}); err != nil {
 		t.Errorf("a good token: %v", err)
 	}
 	c.WaitVoters(2)
@@ -158,7 +162,8 @@ func TestDataDirectoryIsLocked(t *testing.T) {
 	if err := n.Shutdown(t.Context()); err != nil {
 		t.Fatal(err)
 	}
-	if _, err := open(t, cluster.Config{Name: "bravo", DataDir: dir}); err == nil || !strings.Contains(err.Error(), `"alfa"`) {
+	if _, err := open(t, cluster.Config{Name: "bravo", DataDir: dir}); err == nil ||
+		!strings.Contains(err.Error(), `"alfa"`) {
 		t.Errorf("another name on the directory: %v", err)
 	}
 	if _, err := open(t, cluster.Config{Name: "alfa", DataDir: dir}); err != nil {
@@ -220,7 +225,11 @@ func TestForgetThenJoin(t *testing.T) {
 	if err != nil {
 		t.Fatal(err)
 	}
-	if n, err = open(t, cluster.Config{Name: "bravo", DataDir: dir, Bootstrap: cluster.Bootstrap{Token: token}}); err != nil {
+	if n, err = open(t, cluster.Config{
+		Name:      "bravo",
+		DataDir:   dir,
+		Bootstrap: cluster.Bootstrap{Token: token},
+	}); err != nil {
 		t.Fatal(err)
 	}
 	c.WaitVoters(2)
@@ -236,7 +245,8 @@ func TestForgetThenJoin(t *testing.T) {
 	if err := os.Remove(filepath.Join(dir, "node.json")); err != nil {
 		t.Fatal(err)
 	}
-	if _, err := open(t, cluster.Config{Name: "bravo", DataDir: dir}); err == nil || !strings.Contains(err.Error(), "node.json") {
+	if _, err := open(t, cluster.Config{Name: "bravo", DataDir: dir}); err == nil ||
+		!strings.Contains(err.Error(), "node.json") {
 		t.Errorf("an unknown log store: %v", err)
 	}
 }

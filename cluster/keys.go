@@ -45,7 +45,8 @@ func ClusterKeyPath(dataDir string) string { return filepath.Join(dataDir, "pki"
 // exportMark returns the path of the empty file that says that a cluster key was exported.
 func exportMark(dataDir, id string) string { return filepath.Join(dataDir, "pki", "exported-"+id) }
 
-// MarkExported records in a node's data directory that cluster keys were exported, which KeyStatus then shows. The node may run.
+// MarkExported records in a node's data directory that cluster keys were exported, which KeyStatus then shows. The node
+// may run.
 func MarkExported(dataDir string, ids ...string) error {
 	for _, id := range ids {
 		if _, err := os.Stat(exportMark(dataDir, id)); err == nil {
@@ -67,7 +68,8 @@ func (n *Node) exportedKey() string {
 	return id
 }
 
-// checkExport completes a status with what the members know about the export. This node remembers it, since they may be replaced.
+// checkExport completes a status with what the members know about the export. This node remembers it, since they may be
+// replaced.
 func (n *Node) checkExport(s *KeyStatus, infos map[string]info) {
 	s.Replaced = len(n.keys.ring.IDs()) > 1
 	for _, in := range infos {
@@ -91,8 +93,9 @@ func loadKeys(dataDir string) (*keyStore, error) {
 		return nil, fmt.Errorf("reading the cluster's keys: %w", err)
 	}
 	if k.ring, err = seal.ParseKeyring(text); err != nil {
-		return nil, fmt.Errorf("the file of the cluster's keys, %s, is damaged: put it back from another member or from your copy, or remove it, "+
-			"if other members run, and this node gets the keys from them: %w", k.path, err)
+		return nil, fmt.Errorf(
+			"the file of the cluster's keys, %s, is damaged: put it back from another member or from your copy, or remove it, "+
+				"if other members run, and this node gets the keys from them: %w", k.path, err)
 	}
 	return k, nil
 }
@@ -150,8 +153,10 @@ func (k *keyStore) ready() error {
 	if ids == nil || len(*ids) == 0 {
 		return nil
 	}
-	return model.Errorf(model.Unavailable, "this node lacks the cluster key %s, which its state is encrypted with: it asks the other members for it; "+
-		"if none has it, stop this one and give it your copy (muster cluster key import), or the file %s of one that had it", strings.Join(*ids, ", "), k.path)
+	return model.Errorf(model.Unavailable,
+		"this node lacks the cluster key %s, which its state is encrypted with: it asks the other members for it; "+
+			"if none has it, stop this one and give it your copy (muster cluster key import), "+
+			"or the file %s of one that had it", strings.Join(*ids, ", "), k.path)
 }
 
 // fetchMissingKeys requests the keys that this node lacks from the other members. A new key is often missing for a
@@ -250,7 +255,10 @@ func SnapshotKeys(all []*state.DataKeys) []string {
 		if d.Domain == state.DomainCluster {
 			continue // not restored
 		}
-		_ = d.Each(func(w seal.Wrapped, _ string) error { ids = append(ids, w.By); return nil })
+		_ = d.Each(func(w seal.Wrapped, _ string) error {
+			ids = append(ids, w.By)
+			return nil
+		})
 	}
 	slices.Sort(ids)
 	return slices.Compact(ids)
@@ -263,7 +271,10 @@ func TryKeys(all []*state.DataKeys, keys *seal.Keyring) error {
 		if d.Domain == state.DomainCluster {
 			continue
 		}
-		if err := d.Each(func(w seal.Wrapped, domain string) error { _, err := keys.Unwrap(w, domain); return err }); err != nil {
+		if err := d.Each(func(w seal.Wrapped, domain string) error {
+			_, err := keys.Unwrap(w, domain)
+			return err
+		}); err != nil {
 			return err
 		}
 	}

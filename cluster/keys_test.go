@@ -39,7 +39,9 @@ const plainSecret = "tr0ub4dor-and-3"
 
 func withNotes() clustertest.Option {
 	return clustertest.WithConfig(func(_ int, c *cluster.Config) {
-		c.Tables = append(clustertest.Tables(), state.Define[secretNote](state.TableOptions[secretNote]{Sealed: func(_ state.Reader, n *secretNote) string { return n.Org }}))
+		c.Tables = append(clustertest.Tables(), state.Define[secretNote](state.TableOptions[secretNote]{
+			Sealed: func(_ state.Reader, n *secretNote) string { return n.Org },
+		}))
 	})
 }
 
@@ -177,7 +179,9 @@ func TestKeyRotation(t *testing.T) {
 	if second == first {
 		t.Fatal("the key in use is the old one")
 	}
-	poll.Until(t, "the one that was away to have the key", func() bool { return c.Node(away).Ready() == nil && hasNote(c.Node(away), "n7") })
+	poll.Until(t, "the one that was away to have the key", func() bool {
+		return c.Node(away).Ready() == nil && hasNote(c.Node(away), "n7")
+	})
 
 	// Rotate both again, and stop the leader in the middle.
 	update(t, c.Leader(), func(tx *state.Tx) error {
@@ -300,7 +304,9 @@ func TestRestoreNeedsClusterKey(t *testing.T) {
 	}
 	update(t, to.Leader(), putNote("c", "acme"))
 	for i, n := range to.Nodes() {
-		poll.Until(t, fmt.Sprintf("the notes on node %d of a cluster of another size", i), func() bool { return hasNote(n, "a") && hasNote(n, "c") })
+		poll.Until(t, fmt.Sprintf("the notes on node %d of a cluster of another size", i), func() bool {
+			return hasNote(n, "a") && hasNote(n, "c")
+		})
 	}
 	to.Kill(0)
 	to.Restart(0)
@@ -337,7 +343,11 @@ func TestDamagedKeyFile(t *testing.T) {
 	if err := os.WriteFile(path, bad, 0o600); err != nil {
 		t.Fatal(err)
 	}
-	_, err = cluster.Open(t.Context(), cluster.Config{Name: fmt.Sprintf("node-%d", i), DataDir: c.DataDir(i), ClusterAddr: "127.0.0.1:0"})
+	_, err = cluster.Open(t.Context(), cluster.Config{
+		Name:        fmt.Sprintf("node-%d", i),
+		DataDir:     c.DataDir(i),
+		ClusterAddr: "127.0.0.1:0",
+	})
 	if err == nil || !strings.Contains(err.Error(), path) || !errors.Is(err, seal.ErrForm) {
 		t.Fatalf("with a flipped bit in the key file: %v", err)
 	}

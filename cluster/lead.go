@@ -236,7 +236,8 @@ func (n *Node) runDuties(ctx context.Context, lead *Lead) {
 		NamedDuty{"cluster keys", n.rotateKeys}, NamedDuty{"sealing", n.sealRows})
 	if n.waitForKeys(ctx) {
 		n.runDuty(ctx, lead, NamedDuty{"secrets", n.storeSecrets}) // the other duties need the cluster's identity
-		start(NamedDuty{"gossip keys", n.rotateGossipKeys}, NamedDuty{"authorities", n.rotateAuthorities}, NamedDuty{"contents", n.collectContents})
+		start(NamedDuty{"gossip keys", n.rotateGossipKeys}, NamedDuty{"authorities", n.rotateAuthorities},
+			NamedDuty{"contents", n.collectContents})
 		if n.waitFormed(ctx) {
 			start(n.cfg.Duties...)
 		}
@@ -321,7 +322,11 @@ func (n *Node) handOver(ctx context.Context, to string) error {
 			return err
 		}
 		if time.Now().After(until) || ctx.Err() != nil {
-			return &model.Error{Code: model.Conflict, Err: err, Messages: []string{"leadership could not be transferred: " + err.Error()}}
+			return &model.Error{
+				Code:     model.Conflict,
+				Err:      err,
+				Messages: []string{"leadership could not be transferred: " + err.Error()},
+			}
 		}
 		select {
 		case <-ctx.Done():

@@ -36,7 +36,10 @@ func TestLeaderHandsOverWhenTermCannotBeOpened(t *testing.T) {
 	if opened || tries < cluster.OpenTries {
 		t.Errorf("after %d tries: opened %t", tries, opened)
 	}
-	poll.Until(t, "another leader", func() bool { i := c.LeaderIndex(); return i >= 0 && i != old })
+	poll.Until(t, "another leader", func() bool {
+		i := c.LeaderIndex()
+		return i >= 0 && i != old
+	})
 	if err := c.Node(old).Update(t.Context(), put("x", 1)); err != nil {
 		t.Error(err)
 	}

@@ -21,7 +21,10 @@ func seeds(t *testing.T) func() (seed uint64, more bool) {
 	text := os.Getenv("MUSTER_SEED")
 	if text == "" {
 		turn := rand.Uint64()
-		return func() (uint64, bool) { turn++; return rand.Uint64()&^1 | turn&1, true } // alternately even and odd
+		return func() (uint64, bool) {
+			turn++
+			return rand.Uint64()&^1 | turn&1, true
+		} // alternately even and odd
 	}
 	seed, err := strconv.ParseUint(text, 10, 64)
 	if err != nil {
@@ -88,7 +91,11 @@ func isolateRepeatedly(c *clustertest.Cluster, r *rand.Rand, node int) (end func
 			}
 		}
 	}()
-	return func() { close(stop); <-ended; c.Heal() }
+	return func() {
+		close(stop)
+		<-ended
+		c.Heal()
+	}
 }
 
 // slowDisks slows down the disks of nodes.
@@ -134,13 +141,19 @@ func membershipFaults(t *testing.T) []fault {
 			joined := emptyDisk(c, emptied)
 			c.Restart(stale)
 			sleep(t, time.Second) // for an election
-			return func() { c.Restart(l); joined() }
+			return func() {
+				c.Restart(l)
+				joined()
+			}
 		}},
 		{"the leader's clock jumps ahead and back", func(c *clustertest.Cluster, r *rand.Rand) func() {
 			l := c.LeaderIndex()
 			d := days(r)
 			c.MoveClock(l, d)
-			return func() { write(c); c.MoveClock(l, -d) }
+			return func() {
+				write(c)
+				c.MoveClock(l, -d)
+			}
 		}},
 		{"the leader is killed, and the other clocks go back", func(c *clustertest.Cluster, r *rand.Rand) func() {
 			l, a, b := leaderAndOthers(c)
@@ -158,13 +171,22 @@ func faults() []fault {
 	return []fault{
 		{"leader killed", func(c *clustertest.Cluster, _ *rand.Rand) func() { return kill(c, c.LeaderIndex()) }},
 		{"follower killed", func(c *clustertest.Cluster, _ *rand.Rand) func() { return kill(c, c.FollowerIndex()) }},
-		{"majority killed", func(c *clustertest.Cluster, _ *rand.Rand) func() { l, a, _ := leaderAndOthers(c); return kill(c, a, l) }},
+		{"majority killed", func(c *clustertest.Cluster, _ *rand.Rand) func() {
+			l, a, _ := leaderAndOthers(c)
+			return kill(c, a, l)
+		}},
 		{"all killed", func(c *clustertest.Cluster, _ *rand.Rand) func() {
 			l, a, b := leaderAndOthers(c)
 			return kill(c, a, l, b)
 		}},
-		{"leader isolated", func(c *clustertest.Cluster, _ *rand.Rand) func() { c.Isolate(c.LeaderIndex()); return c.Heal }},
-		{"follower isolated", func(c *clustertest.Cluster, _ *rand.Rand) func() { c.Isolate(c.FollowerIndex()); return c.Heal }},
+		{"leader isolated", func(c *clustertest.Cluster, _ *rand.Rand) func() {
+			c.Isolate(c.LeaderIndex())
+			return c.Heal
+		}},
+		{"follower isolated", func(c *clustertest.Cluster, _ *rand.Rand) func() {
+			c.Isolate(c.FollowerIndex())
+			return c.Heal
+		}},
 		{"leader and one follower cannot connect", func(c *clustertest.Cluster, _ *rand.Rand) func() {
 			l, a, _ := leaderAndOthers(c)
 			c.Cut(l, a)
@@ -187,26 +209,38 @@ func faults() []fault {
 			c.CutOneWay(b, l)
 			return c.Heal
 		}},
-		{"leader isolated repeatedly", func(c *clustertest.Cluster, r *rand.Rand) func() { return isolateRepeatedly(c, r, c.LeaderIndex()) }},
-		{"follower isolated repeatedly", func(c *clustertest.Cluster, r *rand.Rand) func() { return isolateRepeatedly(c, r, c.FollowerIndex()) }},
+		{"leader isolated repeatedly", func(c *clustertest.Cluster, r *rand.Rand) func() {
+			return isolateRepeatedly(c, r, c.LeaderIndex())
+		}},
+		{"follower isolated repeatedly", func(c *clustertest.Cluster, r *rand.Rand) func() {
+			return isolateRepeatedly(c, r, c.FollowerIndex())
+		}},
 		{"the leader's disk is slow", func(c *clustertest.Cluster, r *rand.Rand) func() {
 			return slowDisks(c, ms(r, 30, 400), c.LeaderIndex())
 		}},
 		{"a follower's disk is slow", func(c *clustertest.Cluster, r *rand.Rand) func() {
 			return slowDisks(c, ms(r, 30, 400), c.FollowerIndex())
 		}},
-		{"all disks are slow", func(c *clustertest.Cluster, r *rand.Rand) func() { return slowDisks(c, ms(r, 10, 80), 0, 1, 2) }},
+		{"all disks are slow", func(c *clustertest.Cluster, r *rand.Rand) func() {
+			return slowDisks(c, ms(r, 10, 80), 0, 1, 2)
+		}},
 		{"a slow leader is isolated", func(c *clustertest.Cluster, r *rand.Rand) func() {
 			l := c.LeaderIndex()
 			fast := slowDisks(c, ms(r, 30, 200), l)
 			c.Isolate(l)
-			return func() { c.Heal(); fast() }
+			return func() {
+				c.Heal()
+				fast()
+			}
 		}},
 		{"one follower killed, the other isolated repeatedly", func(c *clustertest.Cluster, r *rand.Rand) func() {
 			_, a, b := leaderAndOthers(c)
 			restart := kill(c, a)
 			still := isolateRepeatedly(c, r, b)
-			return func() { still(); restart() }
+			return func() {
+				still()
+				restart()
+			}
 		}},
 	}
 }
@@ -242,15 +276,17 @@ func TestLinearizableUnderFaults(t *testing.T) {
 	runRounds(t, 1, historiesFor(t))
 }
 
-// runRounds runs at least a number of rounds, for at least a time. Each round uses a new cluster, whose clocks differ by
-// minutes. The rounds alternate between the log stores.
+// runRounds runs at least a number of rounds, for at least a time. Each round uses a new cluster, whose clocks differ
+// by minutes. The rounds alternate between the log stores.
 func runRounds(t *testing.T, rounds int, atLeast time.Duration) {
 	for next, start := seeds(t), time.Now(); rounds > 0 || time.Since(start) < atLeast; rounds-- {
 		seed, more := next()
 		if !more {
 			return
 		}
-		if !t.Run(fmt.Sprint("MUSTER_SEED=", seed), func(t *testing.T) { testRound(t, rand.New(rand.NewPCG(seed, 0)), storeOf(seed)) }) {
+		if !t.Run(fmt.Sprint("MUSTER_SEED=", seed), func(t *testing.T) {
+			testRound(t, rand.New(rand.NewPCG(seed, 0)), storeOf(seed))
+		}) {
 			t.Fatalf("repeat it with MUSTER_SEED=%d", seed)
 		}
 	}
@@ -266,15 +302,16 @@ func storeOf(seed uint64) string {
 
 func testRound(t *testing.T, r *rand.Rand, store string) {
 	t.Logf("log store %s", store)
-	c := clustertest.New(t, 3, clustertest.Together(), clustertest.WithStore(store), clustertest.WithConfig(func(_ int, cfg *cluster.Config) {
-		// many elections
-		cfg.Timing.Heartbeat = 0
-		cfg.Timing.LeaderLease = 0
-		cfg.Timing.Multiplier = 1
-		cfg.Timing.SnapshotBytes = 64 << 10
-		cfg.Timing.TrailingLogs = 64
-		cfg.Timing.BufferBytes = 32 << 10 // so that most rows are on disk
-	}))
+	c := clustertest.New(t, 3, clustertest.Together(), clustertest.WithStore(store),
+		clustertest.WithConfig(func(_ int, cfg *cluster.Config) {
+			// many elections
+			cfg.Timing.Heartbeat = 0
+			cfg.Timing.LeaderLease = 0
+			cfg.Timing.Multiplier = 1
+			cfg.Timing.SnapshotBytes = 64 << 10
+			cfg.Timing.TrailingLogs = 64
+			cfg.Timing.BufferBytes = 32 << 10 // so that most rows are on disk
+		}))
 	for i := range 3 {
 		c.MoveClock(i, time.Duration(r.IntN(1200)-600)*time.Second)
 	}
@@ -292,7 +329,8 @@ func testRound(t *testing.T, r *rand.Rand, store string) {
 		end := f.do(c, r)
 		sleep(t, time.Duration(400+r.IntN(1000))*time.Millisecond)
 		end()
-		t.Logf("%s: %d sends lost, %d writes to disk late, %d writes meanwhile", f.name, c.DroppedMessages()-lost, c.SlowWrites()-late, l.writes()-before)
+		t.Logf("%s: %d sends lost, %d writes to disk late, %d writes meanwhile",
+			f.name, c.DroppedMessages()-lost, c.SlowWrites()-late, l.writes()-before)
 	}
 	poll.Until(t, "a write on each node after the last fault", func() bool {
 		for i := range 3 {
@@ -306,9 +344,13 @@ func testRound(t *testing.T, r *rand.Rand, store string) {
 		return true
 	})
 	acknowledged := func() (reads, leastWrites int64) {
-		return l.acknowledged[opRead].Load(), min(l.acknowledged[opWrite].Load(), l.acknowledged[opAppend].Load(), l.acknowledged[opEdit].Load())
+		return l.acknowledged[opRead].Load(), min(l.acknowledged[opWrite].Load(),
+			l.acknowledged[opAppend].Load(), l.acknowledged[opEdit].Load())
 	}
-	poll.Until(t, "enough operations", func() bool { reads, least := acknowledged(); return reads >= 200 && least >= 100 })
+	poll.Until(t, "enough operations", func() bool {
+		reads, least := acknowledged()
+		return reads >= 200 && least >= 100
+	})
 	stop()
 	terms[c.Leader().Store().Term()] = true
 	l.finalReads()
@@ -317,8 +359,10 @@ func testRound(t *testing.T, r *rand.Rand, store string) {
 		t.Errorf("%d of %d histories are wrong. %s", wrong, len(l.all), report)
 	}
 	reads, least := acknowledged()
-	t.Logf("%d histories, %d reads, %d writes, at least %d of a kind, %d of unknown outcome, %d known by their key, %d terms, %d sends lost, %d writes to disk late",
-		len(l.all), reads, l.writes(), least, l.unknown.Load(), l.retried.Load(), len(terms), c.DroppedMessages(), c.SlowWrites())
+	t.Logf("%d histories, %d reads, %d writes, at least %d of a kind, %d of unknown outcome, %d known by their key, "+
+		"%d terms, %d sends lost, %d writes to disk late",
+		len(l.all), reads, l.writes(), least, l.unknown.Load(), l.retried.Load(),
+		len(terms), c.DroppedMessages(), c.SlowWrites())
 	if c.Leader().Store().DiskBytes() == 0 {
 		t.Error("no rows are on disk")
 	}

@@ -55,7 +55,10 @@ func (l *load) run(r *rand.Rand) (stop func()) {
 		cr := rand.New(rand.NewPCG(r.Uint64(), 0))
 		wg.Go(func() { l.client(id, id%3, cr, ended) })
 	}
-	return func() { close(ended); wg.Wait() }
+	return func() {
+		close(ended)
+		wg.Wait()
+	}
 }
 
 // pick returns one of the objects in use.

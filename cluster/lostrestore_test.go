@@ -140,7 +140,8 @@ func testRestoreThatReachedOneFollower(t *testing.T, further bool) {
 	ended := func() bool {
 		served(c.Node(lone))
 		err := c.Node(lone).Err()
-		return err != nil && strings.Contains(err.Error(), "never committed") && strings.Contains(err.Error(), "let it join again")
+		return err != nil && strings.Contains(err.Error(), "never committed") &&
+			strings.Contains(err.Error(), "let it join again")
 	}
 	poll.Until(t, "the node with the restored state to stop with a reason", ended)
 	c.Kill(lone)

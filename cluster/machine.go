@@ -23,13 +23,15 @@ const (
 	restoreDir = "restore" // rows of the snapshots that are being restored
 )
 
-// verifyFile exists in the data directory after a node has stopped because of its rows. A start then reads them all, so that a damaged
-// node does not come back as healthy.
+// verifyFile exists in the data directory after a node has stopped because of its rows. A start then reads them all, so
+// that a damaged node does not come back as healthy.
 const verifyFile = "verify"
 
 // newMachine returns an empty state with the given tables and the cluster's own, and the state machine that
 // applies the log to it. fatal is called when an entry cannot be applied.
-func newMachine(given []state.TableDef, o state.Options, log *slog.Logger, fatal func(error)) (*fsm.FSM, *state.Store, error) {
+func newMachine(
+	given []state.TableDef, o state.Options, log *slog.Logger, fatal func(error),
+) (*fsm.FSM, *state.Store, error) {
 	all, err := tables(given)
 	if err != nil {
 		return nil, nil, err
@@ -71,7 +73,8 @@ func (m *machine) Restore(r io.ReadCloser) error {
 	}
 	if wrapper, ok := r.(raft.ReadCloserWrapper); ok {
 		if c, ok := wrapper.WrappedReadCloser().(interface{ CheckpointDir() string }); ok && m.verify {
-			if err := state.WriteCheckpoint(checkedStream{check: m.interrupted, w: io.Discard}, disk.Pebble{}, c.CheckpointDir()); err != nil {
+			if err := state.WriteCheckpoint(checkedStream{check: m.interrupted, w: io.Discard},
+				disk.Pebble{}, c.CheckpointDir()); err != nil {
 				m.refused = errors.Join(m.refused, err)
 				return errors.Join(err, r.Close())
 			}

@@ -17,12 +17,16 @@ type signaled struct {
 	signal func()
 }
 
-func (s signaled) Read(p []byte) (int, error)       { s.signal(); return s.Reader.Read(p[:1]) }
+func (s signaled) Read(p []byte) (int, error) {
+	s.signal()
+	return s.Reader.Read(p[:1])
+}
 func (signaled) Close() error                       { return nil }
 func (s signaled) WrappedReadCloser() io.ReadCloser { return s }
 
 func TestSignalEndsTheLoadingOfSnapshotsAtTheStart(t *testing.T) {
-	inner, store, err := newMachine(nil, state.Options{Dir: t.TempDir()}, slog.New(slog.DiscardHandler), func(err error) { t.Error(err) })
+	inner, store, err := newMachine(nil, state.Options{Dir: t.TempDir()},
+		slog.New(slog.DiscardHandler), func(err error) { t.Error(err) })
 	if err != nil {
 		t.Fatal(err)
 	}
@@ -40,7 +44,9 @@ func TestSignalEndsTheLoadingOfSnapshotsAtTheStart(t *testing.T) {
 	if err := m.Restore(signaled{bytes.NewReader(saved.Bytes()), signal}); err == nil {
 		t.Error("a snapshot was loaded to its end after the signal")
 	}
-	if err := m.Restore(signaled{&saved, func() { t.Error("an older snapshot is read after the signal") }}); !errors.Is(err, context.Canceled) {
+	if err := m.Restore(signaled{&saved, func() {
+		t.Error("an older snapshot is read after the signal")
+	}}); !errors.Is(err, context.Canceled) {
 		t.Errorf("an older snapshot: %v", err)
 	}
 }

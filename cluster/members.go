@@ -75,8 +75,8 @@ func (n *Node) isVoter(name string) bool {
 	return s != nil && s.Suffrage == raft.Voter
 }
 
-// CheckVoter returns nil if the cluster can rely on this node while another one stops: it has a vote, and has caught up with a leader
-// since it started. It waits for the latter until ctx ends.
+// CheckVoter returns nil if the cluster can rely on this node while another one stops: it has a vote, and has caught up
+// with a leader since it started. It waits for the latter until ctx ends.
 func (n *Node) CheckVoter(ctx context.Context) error {
 	if s := n.server(n.cfg.Name); s == nil || s.ID != n.serverID() || s.Suffrage != raft.Voter {
 		return model.Errorf(model.Unavailable, "this node has no vote yet")
@@ -92,7 +92,9 @@ func (n *Node) CheckVoter(ctx context.Context) error {
 
 // otherVoters returns all voters except this node.
 func (n *Node) otherVoters() []raft.Server {
-	return slices.DeleteFunc(n.servers(), func(s raft.Server) bool { return s.Suffrage != raft.Voter || s.ID == n.serverID() })
+	return slices.DeleteFunc(n.servers(), func(s raft.Server) bool {
+		return s.Suffrage != raft.Voter || s.ID == n.serverID()
+	})
 }
 
 // Remove removes a member from the cluster: it loses its vote and its row. It works on any node, also for a
@@ -146,7 +148,8 @@ func (n *Node) removeEarlier(ctx context.Context, id raft.ServerID) error {
 		return nil
 	}
 	if in, err := n.fetchInfo(ctx, m.ClusterAddr); err == nil && in.isMember(m) {
-		return model.Errorf(model.Conflict, "a member called %s is running: choose another name, or stop that one first", m.Name)
+		return model.Errorf(model.Conflict, "a member called %s is running: choose another name, or stop that one first",
+			m.Name)
 	}
 	err := n.removeLocked(ctx, m.Name, false)
 	if model.CodeOf(err) == model.Conflict {
@@ -209,7 +212,8 @@ func (n *Node) checkMajorityWithout(ctx context.Context, name string) error {
 	if live > voters/2 {
 		return nil
 	}
-	return model.Errorf(model.Conflict, "without %s only %d of %d voters could vote, which is no majority, and the cluster would stop: %s; start or remove these first, or use --force",
+	return model.Errorf(model.Conflict, "without %s only %d of %d voters could vote, which is no majority, "+
+		"and the cluster would stop: %s; start or remove these first, or use --force",
 		name, live, voters, strings.Join(problems, ", "))
 }
 
@@ -294,10 +298,12 @@ func (n *Node) stopRemoved(when time.Time) {
 		return
 	}
 	n.log.Error("this node was removed from its cluster, and stops", "removed", when, "data", n.cfg.DataDir)
-	n.fail(fmt.Errorf("%w at %s: delete its directory %s before it joins again", ErrRemoved, when.Format(time.RFC3339), n.cfg.DataDir))
+	n.fail(fmt.Errorf("%w at %s: delete its directory %s before it joins again",
+		ErrRemoved, when.Format(time.RFC3339), n.cfg.DataDir))
 }
 
-var errNoMember = fmt.Errorf("%w: the other node is not a member of this cluster, as far as this node knows", errNotDone)
+var errNoMember = fmt.Errorf("%w: the other node is not a member of this cluster, as far as this node knows",
+	errNotDone)
 
 // authorize returns an error for a node that does not belong to the cluster. A node without a row is refused
 // only while this node follows another leader and its rows are therefore current. After a long absence, this
@@ -311,7 +317,9 @@ func (n *Node) authorize(p transport.Peer) error {
 		return nil
 	}
 	_, leader := n.raft.LeaderWithID()
-	if leader == "" || leader == p.ServerID() || slices.ContainsFunc(n.servers(), func(s raft.Server) bool { return s.ID == p.ServerID() }) {
+	if leader == "" || leader == p.ServerID() || slices.ContainsFunc(n.servers(), func(s raft.Server) bool {
+		return s.ID == p.ServerID()
+	}) {
 		return nil
 	}
 	return errNoMember

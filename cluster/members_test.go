@@ -18,7 +18,12 @@ func TestOneOfTwoMembersContinuesAfterRemoval(t *testing.T) {
 	for _, c := range []struct {
 		name           string
 		leader, leaves bool // what is removed, and whether by itself
-	}{{"follower is removed", false, false}, {"leader is removed", true, false}, {"follower leaves", false, true}, {"leader leaves", true, true}} {
+	}{
+		{"follower is removed", false, false},
+		{"leader is removed", true, false},
+		{"follower leaves", false, true},
+		{"leader leaves", true, true},
+	} {
 		t.Run(c.name, func(t *testing.T) {
 			t.Parallel()
 			nodes := clustertest.New(t, 2, clustertest.StableLeader())
@@ -40,7 +45,10 @@ func TestOneOfTwoMembersContinuesAfterRemoval(t *testing.T) {
 					}
 				}()
 			}
-			go func() { <-gone.Done(); _ = gone.Abort() }()
+			go func() {
+				<-gone.Done()
+				_ = gone.Abort()
+			}()
 			remove := func() error { return stays.Remove(t.Context(), gone.Name(), false) }
 			if c.leaves {
 				remove = func() error { return gone.Leave(t.Context(), false) }
@@ -71,7 +79,8 @@ func TestRemovalThatLeavesNoMajorityNeedsForce(t *testing.T) {
 		"the follower leaving":        c.Node(live).Leave(t.Context(), false),
 		"the leader leaving":          c.Node(l).Leave(t.Context(), false),
 	} {
-		if model.CodeOf(err) != model.Conflict || !strings.Contains(err.Error(), "1 of 2 voters") || !strings.Contains(err.Error(), deadName+" does not answer") {
+		if model.CodeOf(err) != model.Conflict || !strings.Contains(err.Error(), "1 of 2 voters") ||
+			!strings.Contains(err.Error(), deadName+" does not answer") {
 			t.Errorf("%s: %v", what, err)
 		}
 	}
@@ -100,7 +109,8 @@ func TestLeadershipIsNotTransferredToDeadMember(t *testing.T) {
 		if err := c.Leader().Update(t.Context(), put("x", i)); err != nil { // the dead one lacks it
 			t.Fatal(err)
 		}
-		if err := c.Leader().TransferLeadership(t.Context(), name); model.CodeOf(err) != model.Conflict || !strings.Contains(err.Error(), name+" does not answer") {
+		if err := c.Leader().TransferLeadership(t.Context(), name); model.CodeOf(err) != model.Conflict ||
+			!strings.Contains(err.Error(), name+" does not answer") {
 			t.Errorf("to the dead member: %v", err)
 		}
 		old := c.Leader()

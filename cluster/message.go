@@ -82,8 +82,10 @@ func readFrame(r io.Reader) (frame, error) {
 		return frame{}, fmt.Errorf("%w: its checksum does not match", errFrame)
 	}
 	return frame{
-		id: binary.BigEndian.Uint64(b[4:]), timeout: time.Duration(binary.BigEndian.Uint32(b[12:])) * time.Millisecond,
-		op: b[16], body: b[frameHead:end:end],
+		id:      binary.BigEndian.Uint64(b[4:]),
+		timeout: time.Duration(binary.BigEndian.Uint32(b[12:])) * time.Millisecond,
+		op:      b[16],
+		body:    b[frameHead:end:end],
 	}, nil
 }
 
@@ -97,7 +99,12 @@ type wireError struct {
 }
 
 func encodeError(err error) []byte {
-	w := wireError{Unknown: errors.Is(err, errUnknown), Expired: errors.Is(err, errExpired), Code: model.CodeOf(err), Text: err.Error()}
+	w := wireError{
+		Unknown: errors.Is(err, errUnknown),
+		Expired: errors.Is(err, errExpired),
+		Code:    model.CodeOf(err),
+		Text:    err.Error(),
+	}
 	if me := (*model.Error)(nil); errors.As(err, &me) {
 		w.RetryAfter = me.RetryAfter
 		if len(me.Messages) > 0 {
@@ -125,7 +132,11 @@ func decodeError(b []byte) error {
 	case w.Code == model.Internal || w.Code == "":
 		return fmt.Errorf("%w: %s", errNotDone, w.Text)
 	}
-	return fmt.Errorf("%w: %w", errNotDone, &model.Error{Code: w.Code, Messages: []string{w.Text}, RetryAfter: w.RetryAfter})
+	return fmt.Errorf("%w: %w", errNotDone, &model.Error{
+		Code:       w.Code,
+		Messages:   []string{w.Text},
+		RetryAfter: w.RetryAfter,
+	})
 }
 
 func encodeResult(r state.Result) []byte {
@@ -164,7 +175,11 @@ func decodeReadIndex(b []byte) (readIndex, error) {
 	if len(b) != 24 {
 		return readIndex{}, fmt.Errorf("%w: a read index of %d bytes", errFrame, len(b))
 	}
-	return readIndex{index: binary.BigEndian.Uint64(b), nanos: int64(binary.BigEndian.Uint64(b[8:])), epoch: binary.BigEndian.Uint64(b[16:])}, nil
+	return readIndex{
+		index: binary.BigEndian.Uint64(b),
+		nanos: int64(binary.BigEndian.Uint64(b[8:])),
+		epoch: binary.BigEndian.Uint64(b[16:]),
+	}, nil
 }
 
 func encodeTerm(t uint64) []byte { return binary.BigEndian.AppendUint64(nil, t) }

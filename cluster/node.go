@@ -93,8 +93,14 @@ func Open(ctx context.Context, cfg Config) (*Node, error) {
 		return nil, err
 	}
 	n := &Node{
-		cfg: cfg, log: cfg.Log, freshness: freshness{base: time.Now()}, leaderCh: make(chan bool, 1024),
-		reconcileNow: make(chan struct{}, 1), restores: make(chan *restoreRequest), done: make(chan struct{}), raftStopped: make(chan struct{}),
+		cfg:          cfg,
+		log:          cfg.Log,
+		freshness:    freshness{base: time.Now()},
+		leaderCh:     make(chan bool, 1024),
+		reconcileNow: make(chan struct{}, 1),
+		restores:     make(chan *restoreRequest),
+		done:         make(chan struct{}),
+		raftStopped:  make(chan struct{}),
 		leaderClosed: make(chan struct{}, 1),
 	}
 	if n.lock, err = storage.Lock(cfg.DataDir); err != nil {
@@ -110,7 +116,9 @@ func (n *Node) open(ctx context.Context) (err error) {
 	ln := n.cfg.Listener
 	if ln == nil {
 		if ln, err = net.Listen("tcp", n.cfg.ClusterAddr); err != nil {
-			return fmt.Errorf("the cluster port %s cannot be opened (is another server running? choose another with --cluster): %w", n.cfg.ClusterAddr, err)
+			return fmt.Errorf(
+				"the cluster port %s cannot be opened (is another server running? choose another with --cluster): %w",
+				n.cfg.ClusterAddr, err)
 		}
 	}
 	n.self = peerAddr{Name: n.cfg.Name, Cluster: advertised(ln.Addr(), n.cfg.ClusterAdvertise)}
@@ -157,13 +165,22 @@ func (n *Node) open(ctx context.Context) (err error) {
 	n.authorizing.Store(true)
 	bg, cancel := context.WithCancel(context.Background())
 	n.stop = cancel
-	for _, run := range []func(context.Context){n.watchLeader, n.watchLeaderProcess, n.watchLeadership, n.admitNodes, n.updateOwnRow, n.compact} {
+	for _, run := range []func(context.Context){
+		n.watchLeader, n.watchLeaderProcess, n.watchLeadership, n.admitNodes, n.updateOwnRow, n.compact,
+	} {
 		n.spawn(func() { run(bg) })
 	}
-	for _, follow := range []func(*state.View) (time.Duration, error){n.updateMembership, n.recordSchema, n.applyGossipKeys} {
+	for _, follow := range []func(*state.View) (time.Duration, error){
+		n.updateMembership,
+		n.recordSchema,
+		n.applyGossipKeys,
+	} {
 		n.spawn(func() { _ = n.watch(bg, follow) })
 	}
-	for _, fetch := range []func(context.Context, *state.View) (time.Duration, error){n.fetchMissingKeys, n.followAuthorities} {
+	for _, fetch := range []func(context.Context, *state.View) (time.Duration, error){
+		n.fetchMissingKeys,
+		n.followAuthorities,
+	} {
 		n.spawn(func() { _ = n.watch(bg, func(v *state.View) (time.Duration, error) { return fetch(bg, v) }) })
 	}
 	n.repeat(bg, n.cfg.Timing.DiskCheck, n.diskChecker())
@@ -239,8 +256,18 @@ func (n *Node) startGossip(boot *identity) error {
 		adv = net.JoinHostPort(host, port)
 	}
 	g, err := gossip.Start(gossip.Config{
-		Name: n.cfg.Name, Bind: bind, Advertise: adv, Key: boot.gossipKey, Changed: n.wakeReconcile, Log: n.log,
-		Meta: gossip.Meta{Cluster: boot.id.ClusterID, ClusterAddr: n.self.Cluster, APIAddr: n.cfg.APIAddr, Version: n.cfg.Version},
+		Name:      n.cfg.Name,
+		Bind:      bind,
+		Advertise: adv,
+		Key:       boot.gossipKey,
+		Changed:   n.wakeReconcile,
+		Log:       n.log,
+		Meta: gossip.Meta{
+			Cluster:     boot.id.ClusterID,
+			ClusterAddr: n.self.Cluster,
+			APIAddr:     n.cfg.APIAddr,
+			Version:     n.cfg.Version,
+		},
 	})
 	if dns := (*net.DNSError)(nil); errors.As(err, &dns) {
 		return fmt.Errorf("%w (the name given with --advertise must resolve on this node and on the others)", err)
@@ -261,8 +288,15 @@ func openStorage(cfg Config, log hclog.Logger, failed func(error)) (*storage.Sto
 		synced = cfg.Observer.Synced
 	}
 	return storage.Open(storage.Options{
-		Dir: filepath.Join(cfg.DataDir, "raft"), Store: cfg.RaftStore, SegmentBytes: cfg.Timing.SegmentBytes,
-		SlowWrite: cfg.Timing.SlowWrite, Reserve: cfg.Disk.Reserve, BeforeWrite: cfg.BeforeWrite, Synced: synced, Failed: failed, Logger: log,
+		Dir:          filepath.Join(cfg.DataDir, "raft"),
+		Store:        cfg.RaftStore,
+		SegmentBytes: cfg.Timing.SegmentBytes,
+		SlowWrite:    cfg.Timing.SlowWrite,
+		Reserve:      cfg.Disk.Reserve,
+		BeforeWrite:  cfg.BeforeWrite,
+		Synced:       synced,
+		Failed:       failed,
+		Logger:       log,
 	})
 }
 
@@ -271,7 +305,11 @@ func (n *Node) startRaft(ctx context.Context) error {
 		return fmt.Errorf("deleting the files of an interrupted restore: %w", err)
 	}
 	o := state.Options{
-		Version: n.cfg.Version, MaxSchema: uint32(n.cfg.Schema), Keys: n.keys.ring, Dir: filepath.Join(n.cfg.DataDir, storeDir), BufferBytes: n.cfg.Timing.BufferBytes,
+		Version:     n.cfg.Version,
+		MaxSchema:   uint32(n.cfg.Schema),
+		Keys:        n.keys.ring,
+		Dir:         filepath.Join(n.cfg.DataDir, storeDir),
+		BufferBytes: n.cfg.Timing.BufferBytes,
 	}
 	inner, store, err := newMachine(n.cfg.Tables, o, n.log, n.stateFailed)
 	if err != nil {
@@ -296,12 +334,18 @@ func (n *Node) startRaft(ctx context.Context) error {
 	rc.Logger = hlog
 	rc.NotifyCh = n.leaderCh
 	n.transport = transport.NewRaft(n.mux, transport.RaftOptions{
-		Advertise: n.self.Cluster, Done: n.done, Log: hlog, Locate: n.locate, Stalled: n.stalled, WaitForEntry: n.disk.WaitBeyond,
+		Advertise:        n.self.Cluster,
+		Done:             n.done,
+		Log:              hlog,
+		Locate:           n.locate,
+		Stalled:          n.stalled,
+		WaitForEntry:     n.disk.WaitBeyond,
 		StreamCheckpoint: n.streamCheckpoint,
 	})
 	err = storage.Guard(n.cfg.DataDir, func() error {
 		if n.raft, err = raft.NewRaft(rc, machine, n.disk.Cached, n.disk, n.disk.Snapshots, n.transport); err != nil {
-			return fmt.Errorf("the log or the snapshots in %s cannot be read (%s): %w", n.cfg.DataDir, storage.RepairAdvice, errors.Join(err, machine.refused))
+			return fmt.Errorf("the log or the snapshots in %s cannot be read (%s): %w",
+				n.cfg.DataDir, storage.RepairAdvice, errors.Join(err, machine.refused))
 		}
 		return nil
 	})
@@ -319,7 +363,9 @@ func (n *Node) startRaft(ctx context.Context) error {
 	}
 	n.disk.Started()
 	machine.running.Store(true)
-	n.transport.SetIsLeader(func(term uint64) bool { return n.raft.State() == raft.Leader && n.raft.CurrentTerm() == term })
+	n.transport.SetIsLeader(func(term uint64) bool {
+		return n.raft.State() == raft.Leader && n.raft.CurrentTerm() == term
+	})
 	return nil
 }
 
@@ -364,7 +410,8 @@ func (n *Node) HandOver(ctx context.Context) error {
 // files.
 func (n *Node) Shutdown(ctx context.Context) error { return n.ShutdownWith(ctx, func() {}) }
 
-// ShutdownWith is like Shutdown, but calls stopReaders before it closes the files. Views cannot read rows on disk afterwards.
+// ShutdownWith is like Shutdown, but calls stopReaders before it closes the files. Views cannot read rows on disk
+// afterwards.
 func (n *Node) ShutdownWith(ctx context.Context, stopReaders func()) error {
 	if err := n.HandOver(ctx); err != nil {
 		n.log.Warn("leadership was not handed over before stopping", "error", err)

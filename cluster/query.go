@@ -22,8 +22,8 @@ func (n *Node) membersWith(servers []raft.Server) []Member {
 	return members
 }
 
-// QueryMember calls Config.HandleMemberQuery on a member, which may be this node. It needs no leader, and does not retry. Query
-// and response must be smaller than 1 MiB.
+// QueryMember calls Config.HandleMemberQuery on a member, which may be this node. It needs no leader, and does not
+// retry. Query and response must be smaller than 1 MiB.
 func (n *Node) QueryMember(ctx context.Context, m Member, query []byte) ([]byte, error) {
 	ctx, cancel := n.deadline(ctx)
 	defer cancel()

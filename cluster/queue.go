@@ -109,7 +109,10 @@ func (q *commitQueue) pause(ctx context.Context) (resume func(), err error) {
 		q.small.inFlight.Release(maxInFlight)
 		return nil, err
 	}
-	return func() { q.small.inFlight.Release(maxInFlight); q.large.inFlight.Release(maxInFlight) }, nil
+	return func() {
+		q.small.inFlight.Release(maxInFlight)
+		q.large.inFlight.Release(maxInFlight)
+	}, nil
 }
 
 // waitForRoom waits until raft can take the commit. It fails at once if too many others are waiting.
@@ -128,7 +131,11 @@ func (q *commitQueue) waitForRoom(ctx context.Context, l *limits, size, weight i
 }
 
 func errQueueFull() error {
-	return &model.Error{Code: model.Unavailable, RetryAfter: retryAfter, Messages: []string{"too many writes are waiting; nothing was done; try again in a moment"}}
+	return &model.Error{
+		Code:       model.Unavailable,
+		RetryAfter: retryAfter,
+		Messages:   []string{"too many writes are waiting; nothing was done; try again in a moment"},
+	}
 }
 
 // resultOf converts the state machine's response to an entry.

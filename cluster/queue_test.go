@@ -32,7 +32,10 @@ type fakeEntry struct {
 }
 
 // Error waits for the response.
-func (e *fakeEntry) Error() error { <-e.done; return nil }
+func (e *fakeEntry) Error() error {
+	<-e.done
+	return nil
+}
 
 func (e *fakeEntry) Response() any { return state.Result{} }
 
@@ -139,7 +142,8 @@ func TestFullQueueRefusesCommits(t *testing.T) {
 			t.Fatalf("%d of 2000 were refused, not all but %d", before, taken)
 		}
 		var me *model.Error
-		if err := *last.Load(); !errors.As(err, &me) || me.Code != model.Unavailable || me.RetryAfter <= 0 || !errors.Is(err, errNotDone) {
+		if err := *last.Load(); !errors.As(err, &me) || me.Code != model.Unavailable ||
+			me.RetryAfter <= 0 || !errors.Is(err, errNotDone) {
 			t.Errorf("refused with %v", err)
 		}
 		submit(20<<10, 1)
@@ -198,7 +202,10 @@ func TestCloseEndsWaitingCommits(t *testing.T) {
 		q := newCommitQueue(r, time.Now, 16<<20)
 		outcomes := make(chan error, 40)
 		for i := range 40 {
-			go func() { _, err := q.submit(t.Context(), commitOf(100<<10, i)); outcomes <- err }()
+			go func() {
+				_, err := q.submit(t.Context(), commitOf(100<<10, i))
+				outcomes <- err
+			}()
 		}
 		synctest.Wait()
 		q.close()

@@ -36,7 +36,8 @@ func (n *Node) catchUp(ctx context.Context, index uint64) (time.Time, error) {
 		own := n.store.Epoch()
 		cur, err := n.reads.do(ctx)
 		if err == nil && cur.epoch < own { // the leader would know this epoch if it were committed
-			n.diskFailed(fmt.Errorf("the leader is in epoch %d, and this node in the later one %d: %w", cur.epoch, own, storage.ErrRestoreNotCommitted))
+			n.diskFailed(fmt.Errorf("the leader is in epoch %d, and this node in the later one %d: %w",
+				cur.epoch, own, storage.ErrRestoreNotCommitted))
 			return time.Time{}, n.timeoutError(storage.ErrRestoreNotCommitted, false)
 		}
 		if err == nil {
@@ -90,7 +91,8 @@ func (n *Node) handleReadIndex(ctx context.Context, from raft.ServerID, fromTerm
 	if err != nil {
 		return readIndex{}, err
 	}
-	cur := readIndex{index: index, epoch: n.store.Epoch(), nanos: n.now().UnixNano()} // in this order: the time must not be of an earlier epoch
+	// In this order: the time must not be of an earlier epoch.
+	cur := readIndex{index: index, epoch: n.store.Epoch(), nanos: n.now().UnixNano()}
 	var others []raft.Server
 	voters := 0
 	sure := 0

@@ -72,7 +72,11 @@ func recoverDataDir(ctx context.Context, cfg Config) (_ *Recovered, err error) {
 		return nil, err
 	}
 	defer func() { err = errors.Join(err, disk.Close()) }()
-	o := state.Options{Version: cfg.Version, Dir: filepath.Join(cfg.DataDir, storeDir), BufferBytes: cfg.Timing.BufferBytes}
+	o := state.Options{
+		Version:     cfg.Version,
+		Dir:         filepath.Join(cfg.DataDir, storeDir),
+		BufferBytes: cfg.Timing.BufferBytes,
+	}
 	if r.FSM, r.store, err = newMachine(cfg.Tables, o, slog.New(slog.DiscardHandler), broken); err != nil {
 		return nil, err
 	}
@@ -185,9 +189,13 @@ func (r *recovery) Snapshot() (raft.FSMSnapshot, error) {
 		}
 	}
 	epoch := max(uint64(r.now.UnixMilli()), view.Epoch()+1)
-	sn, err := r.store.NewEpoch(state.EpochOptions{Epoch: epoch, IsClusterRow: func(table, key string) bool {
-		return table == (*Member)(nil).Table() && key != r.name
-	}, Add: former})
+	sn, err := r.store.NewEpoch(state.EpochOptions{
+		Epoch: epoch,
+		IsClusterRow: func(table, key string) bool {
+			return table == (*Member)(nil).Table() && key != r.name
+		},
+		Add: former,
+	})
 	if err != nil {
 		return nil, err
 	}
@@ -202,11 +210,14 @@ func (r *recovery) Snapshot() (raft.FSMSnapshot, error) {
 // not get the key from another node afterwards.
 func (r *recovery) checkKeys(view *state.View) error {
 	if missing := r.keys.missing(view); len(missing) > 0 {
-		return model.Errorf(model.Conflict, "this node lacks the cluster key %s, which its state is encrypted with, and after the recovery there is no other node to get it from: "+
-			"put your copy there with `muster cluster key import FILE --data ...`, or the file %s of another node; nothing was changed", strings.Join(missing, ", "), r.keys.path)
+		return model.Errorf(model.Conflict, "this node lacks the cluster key %s, which its state is encrypted with, "+
+			"and after the recovery there is no other node to get it from: "+
+			"put your copy there with `muster cluster key import FILE --data ...`, or the file %s of another node; "+
+			"nothing was changed", strings.Join(missing, ", "), r.keys.path)
 	}
 	if err := TryKeys(state.AllDataKeys(view), r.keys.ring); err != nil {
-		return fmt.Errorf("the keys in %s do not open the state (%s); nothing was changed: %w", r.keys.path, storage.RepairAdvice, err)
+		return fmt.Errorf("the keys in %s do not open the state (%s); nothing was changed: %w",
+			r.keys.path, storage.RepairAdvice, err)
 	}
 	return nil
 }

@@ -46,11 +46,13 @@ func TestRecover(t *testing.T) {
 	}
 	other := cfg
 	other.Name = "node-2"
-	if _, err := cluster.Recover(t.Context(), other); err == nil || !strings.Contains(err.Error(), `belongs to the node "node-1"`) {
+	if _, err := cluster.Recover(t.Context(), other); err == nil ||
+		!strings.Contains(err.Error(), `belongs to the node "node-1"`) {
 		t.Errorf("under another name: %v", err)
 	}
 	other.DataDir = t.TempDir()
-	if _, err := cluster.Recover(t.Context(), other); err == nil || !strings.Contains(err.Error(), "not the directory of a member") {
+	if _, err := cluster.Recover(t.Context(), other); err == nil ||
+		!strings.Contains(err.Error(), "not the directory of a member") {
 		t.Errorf("of an empty directory: %v", err)
 	}
 	got, err := cluster.Recover(t.Context(), cfg)
@@ -82,7 +84,11 @@ func TestRecover(t *testing.T) {
 		t.Fatal(err)
 	}
 	for _, name := range []string{"node-0", "node-2"} {
-		fresh, err := open(t, cluster.Config{Name: name, DataDir: filepath.Join(t.TempDir(), "data"), Bootstrap: cluster.Bootstrap{Token: token}})
+		fresh, err := open(t, cluster.Config{
+			Name:      name,
+			DataDir:   filepath.Join(t.TempDir(), "data"),
+			Bootstrap: cluster.Bootstrap{Token: token},
+		})
 		if err != nil {
 			t.Fatal(err)
 		}
@@ -105,7 +111,11 @@ func TestRecoverKeepsLogStore(t *testing.T) {
 			t.Fatal(err)
 		}
 		c.Kill(0)
-		if _, err := cluster.Recover(t.Context(), cluster.Config{Name: "node-0", DataDir: c.DataDir(0), Tables: clustertest.Tables()}); err != nil {
+		if _, err := cluster.Recover(t.Context(), cluster.Config{
+			Name:    "node-0",
+			DataDir: c.DataDir(0),
+			Tables:  clustertest.Tables(),
+		}); err != nil {
 			t.Fatal(err)
 		}
 		c.Restart(0)
@@ -127,7 +137,11 @@ func TestRecoverRefusesDamagedDirectory(t *testing.T) {
 	c.Kill(0)
 	damageLog(t, filepath.Join(c.DataDir(0), "raft", "log.db"))
 	for range 2 {
-		_, err := cluster.Recover(t.Context(), cluster.Config{Name: "node-0", DataDir: c.DataDir(0), ClusterAdvertise: "127.0.0.1:1"})
+		_, err := cluster.Recover(t.Context(), cluster.Config{
+			Name:             "node-0",
+			DataDir:          c.DataDir(0),
+			ClusterAdvertise: "127.0.0.1:1",
+		})
 		if err == nil || !strings.Contains(err.Error(), "damaged") {
 			t.Errorf("over a damaged log: %v", err)
 		}
@@ -141,7 +155,9 @@ func TestRecoverNeedsClusterKey(t *testing.T) {
 	key := waitKey(t, c)
 	update(t, c.Leader(), putNote("a", "acme"))
 	waitForSameState(t, c)
-	poll.Until(t, "the key on all nodes", func() bool { return c.Node(0).Ready() == nil && c.Node(1).Ready() == nil && c.Node(2).Ready() == nil })
+	poll.Until(t, "the key on all nodes", func() bool {
+		return c.Node(0).Ready() == nil && c.Node(1).Ready() == nil && c.Node(2).Ready() == nil
+	})
 	for i := range 3 {
 		c.Kill(i)
 	}
@@ -157,7 +173,9 @@ func TestRecoverNeedsClusterKey(t *testing.T) {
 	before := snapshotNames(t, dir)
 	cfg := cluster.Config{Name: "node-1", DataDir: dir, Tables: clustertest.Tables()}
 	_, err = cluster.Recover(t.Context(), cfg)
-	if model.CodeOf(err) != model.Conflict || !strings.Contains(err.Error(), key) || !strings.Contains(err.Error(), "muster cluster key import") || strings.Contains(err.Error(), "empty its data directory") {
+	if model.CodeOf(err) != model.Conflict || !strings.Contains(err.Error(), key) ||
+		!strings.Contains(err.Error(), "muster cluster key import") ||
+		strings.Contains(err.Error(), "empty its data directory") {
 		t.Fatalf("without the key: %v", err)
 	}
 	other := &seal.Keyring{}

@@ -161,8 +161,11 @@ func TestMemberReplacedUnderSameName(t *testing.T) {
 	}
 	dir := filepath.Join(t.TempDir(), "data")
 	cfg := cluster.Config{
-		Name: name, DataDir: dir, GossipAddr: "127.0.0.1:0", Bootstrap: cluster.Bootstrap{Token: token},
-		Timing: patient,
+		Name:       name,
+		DataDir:    dir,
+		GossipAddr: "127.0.0.1:0",
+		Bootstrap:  cluster.Bootstrap{Token: token},
+		Timing:     patient,
 	}
 	next, err := open(t, cfg)
 	if err != nil {
@@ -181,7 +184,8 @@ func TestMemberReplacedUnderSameName(t *testing.T) {
 		}
 		sleep(t, 100*time.Millisecond)
 	}
-	for i, n := range []*cluster.Node{c.Node(0), c.Node(2), next} { // they must not apply the removal of the old node to themselves
+	// They must not apply the removal of the old node to themselves.
+	for i, n := range []*cluster.Node{c.Node(0), c.Node(2), next} {
 		if n.Err() != nil {
 			t.Errorf("one that belongs has ended (%d): %v", i, n.Err())
 		}

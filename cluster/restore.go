@@ -110,7 +110,12 @@ func (n *Node) RestoreSealed(ctx context.Context, r io.Reader, keys *seal.Keyrin
 		return err
 	}
 	dir := filepath.Join(n.cfg.DataDir, restoreDir, rand.Text())
-	backup, err := state.NewStore(state.Options{Tables: all, Dir: dir, Engine: disk.Pebble{}, BufferBytes: n.cfg.Timing.BufferBytes})
+	backup, err := state.NewStore(state.Options{
+		Tables:      all,
+		Dir:         dir,
+		Engine:      disk.Pebble{},
+		BufferBytes: n.cfg.Timing.BufferBytes,
+	})
 	if err != nil {
 		return fmt.Errorf("creating a state for the snapshot: %w", err)
 	}
@@ -128,10 +133,19 @@ func (n *Node) RestoreSealed(ctx context.Context, r io.Reader, keys *seal.Keyrin
 	}
 	if err := backup.Restore(checkedStream{check: check, r: io.TeeReader(r, &size)}); err != nil {
 		if full != nil || errors.Is(err, state.ErrStorage) {
-			return &model.Error{Code: model.Conflict, Err: err, Messages: []string{"the snapshot does not fit on the disk of " + n.cfg.Name + ": each node needs free space of twice its size; nothing was changed"}}
+			return &model.Error{
+				Code: model.Conflict,
+				Err:  err,
+				Messages: []string{"the snapshot does not fit on the disk of " + n.cfg.Name +
+					": each node needs free space of twice its size; nothing was changed"},
+			}
 		}
 		if ctx.Err() != nil || !errors.Is(err, state.ErrDecode) {
-			return &model.Error{Code: model.Unavailable, Err: err, Messages: []string{"the snapshot was not received completely; nothing was changed"}}
+			return &model.Error{
+				Code:     model.Unavailable,
+				Err:      err,
+				Messages: []string{"the snapshot was not received completely; nothing was changed"},
+			}
 		}
 		var newer *state.SchemaError
 		if errors.As(err, &newer) {
@@ -201,7 +215,8 @@ func (n *Node) becomeLeader(ctx context.Context) error {
 	defer cancel()
 	for !n.IsLeader() {
 		if !n.isVoter(n.cfg.Name) {
-			return model.Errorf(model.Conflict, "%s has no vote and so cannot lead the restore: ask another node; nothing was done", n.cfg.Name)
+			return model.Errorf(model.Conflict,
+				"%s has no vote and so cannot lead the restore: ask another node; nothing was done", n.cfg.Name)
 		}
 		err := n.TransferLeadership(ctx, n.cfg.Name)
 		if err == nil {
@@ -216,8 +231,9 @@ func (n *Node) becomeLeader(ctx context.Context) error {
 
 var (
 	errLogGrew        = errors.New("the log has grown")
-	errRestoreUnknown = errors.New("this node holds a restored state, and it is not known whether the cluster committed it: " +
-		"start it again, and check whether the restore took effect")
+	errRestoreUnknown = errors.New(
+		"this node holds a restored state, and it is not known whether the cluster committed it: " +
+			"start it again, and check whether the restore took effect")
 )
 
 // runRestore performs a restore between two leaderships, while no duty runs and this node serves neither reads
@@ -268,7 +284,13 @@ func (n *Node) restoreOnce(q *restoreRequest) error {
 	}
 	epoch := max(uint64(now.UnixMilli()), present.Epoch()+1, backup.Epoch()+1)
 	sn, err := backup.NewEpoch(state.EpochOptions{
-		Epoch: epoch, Term: term, Time: now, ResetTime: q.resetTime, IsClusterRow: clusterRows(), Current: present, Rewrap: n.rewrapper(present, q.keys),
+		Epoch:        epoch,
+		Term:         term,
+		Time:         now,
+		ResetTime:    q.resetTime,
+		IsClusterRow: clusterRows(),
+		Current:      present,
+		Rewrap:       n.rewrapper(present, q.keys),
 	})
 	if err != nil {
 		return err
@@ -295,9 +317,16 @@ func (n *Node) restoreOnce(q *restoreRequest) error {
 			moved = errLogGrew
 		}
 	})
-	guarded := checkedStream{check: func() error { first(); return moved }, r: stream}
+	guarded := checkedStream{
+		check: func() error {
+			first()
+			return moved
+		},
+		r: stream,
+	}
 	meta := &raft.SnapshotMeta{Version: raft.SnapshotVersionMax, Index: sn.Info().Index, Term: term, Size: int64(size)}
-	n.log.Warn("the cluster's state is being replaced by that of a snapshot", "epoch", epoch, "backup_index", backup.AppliedIndex(), "backup_time", backup.Now(),
+	n.log.Warn("the cluster's state is being replaced by that of a snapshot", "epoch", epoch,
+		"backup_index", backup.AppliedIndex(), "backup_time", backup.Now(),
 		"reset_time", q.resetTime)
 	err = n.waitForRaft(func() error { return n.raft.Restore(meta, guarded, 0) })
 	err = cmp.Or(n.Err(), err) // see machine.Restore
@@ -318,12 +347,17 @@ func (n *Node) restoreOnce(q *restoreRequest) error {
 }
 
 func notWritten(err error) error {
-	return &model.Error{Code: model.Unavailable, Err: err, Messages: []string{"the new state could not be written to this node's disk; nothing was changed"}}
+	return &model.Error{
+		Code:     model.Unavailable,
+		Err:      err,
+		Messages: []string{"the new state could not be written to this node's disk; nothing was changed"},
+	}
 }
 
 // checkOwnRoom returns an error if this node's disk is nearly full.
 func (n *Node) checkOwnRoom() error {
-	if free, total, err := n.cfg.Disk.Space(n.cfg.DataDir); err == nil && storage.NearlyFull(free-int64(n.cfg.Timing.BufferBytes), total) {
+	if free, total, err := n.cfg.Disk.Space(n.cfg.DataDir); err == nil &&
+		storage.NearlyFull(free-int64(n.cfg.Timing.BufferBytes), total) {
 		return errors.New("the disk is nearly full")
 	}
 	return nil
@@ -338,7 +372,8 @@ func (n *Node) checkRoomForRestore(ctx context.Context, size, freed int64) (err 
 			need -= freed
 		}
 		if silent == nil && in.DiskTotal > 0 && storage.NearlyFull(in.DiskFree-need, in.DiskTotal) {
-			err = model.Errorf(model.Conflict, "the restore would fill the disk of %s, which has %d MiB free, with %d MiB: make room; nothing was changed",
+			err = model.Errorf(model.Conflict,
+				"the restore would fill the disk of %s, which has %d MiB free, with %d MiB: make room; nothing was changed",
 				m.Name, in.DiskFree>>20, need>>20)
 		}
 	})
@@ -372,9 +407,11 @@ func (n *Node) checkBackupKeys(backup *state.View, given *seal.Keyring) error {
 	if len(missing) > 0 {
 		hint := "give --key-file with the file that `muster cluster key export` wrote there"
 		if given != nil {
-			hint = "the key file has " + strings.Join(given.IDs(), ", ") + " only: give that of the cluster which the snapshot is of"
+			hint = "the key file has " + strings.Join(given.IDs(), ", ") +
+				" only: give that of the cluster which the snapshot is of"
 		}
-		return model.Errorf(model.Conflict, "the snapshot is encrypted with the cluster key %s, which this cluster does not have: %s; nothing was changed",
+		return model.Errorf(model.Conflict,
+			"the snapshot is encrypted with the cluster key %s, which this cluster does not have: %s; nothing was changed",
 			strings.Join(missing, ", "), hint)
 	}
 	if err := TryKeys(all, have); err != nil {
@@ -398,7 +435,9 @@ func (n *Node) keysWith(given *seal.Keyring) *seal.Keyring {
 
 // rewrapper returns a function that wraps a backup's data keys with this cluster's active key, if they are
 // wrapped with a key that this cluster does not have.
-func (n *Node) rewrapper(present *state.View, given *seal.Keyring) func(w seal.Wrapped, domain string) (seal.Wrapped, error) {
+func (n *Node) rewrapper(
+	present *state.View, given *seal.Keyring,
+) func(w seal.Wrapped, domain string) (seal.Wrapped, error) {
 	active := state.ClusterKeysOf(present).Active
 	all := n.keysWith(given)
 	return func(w seal.Wrapped, domain string) (seal.Wrapped, error) {
@@ -406,7 +445,8 @@ func (n *Node) rewrapper(present *state.View, given *seal.Keyring) func(w seal.W
 			return w, nil
 		}
 		if active == "" {
-			return w, model.Errorf(model.Unavailable, "this cluster has no key of its own yet: try again in a moment; nothing was changed")
+			return w, model.Errorf(model.Unavailable,
+				"this cluster has no key of its own yet: try again in a moment; nothing was changed")
 		}
 		k, err := all.Unwrap(w, domain)
 		if err != nil {

@@ -203,7 +203,13 @@ func TestRestoreRefusesDamagedSnapshot(t *testing.T) {
 	good := saveSnapshot(t, n)
 	flipped := bytes.Clone(good)
 	flipped[len(flipped)/2] ^= 1
-	for name, bad := range map[string][]byte{"empty": nil, "cut": good[:len(good)-1], "half": good[:len(good)/2], "flipped": flipped, "other": []byte("PK\x03\x04 something else")} {
+	for name, bad := range map[string][]byte{
+		"empty":   nil,
+		"cut":     good[:len(good)-1],
+		"half":    good[:len(good)/2],
+		"flipped": flipped,
+		"other":   []byte("PK\x03\x04 something else"),
+	} {
 		if err := n.RestoreSnapshot(t.Context(), bytes.NewReader(bad)); model.CodeOf(err) != model.Invalid {
 			t.Errorf("%s: %v", name, err)
 		}
@@ -245,7 +251,9 @@ func TestLeaderDiesDuringRestore(t *testing.T) {
 		done := make(chan error, 1)
 		go func() { done <- lone.RestoreSnapshot(t.Context(), bytes.NewReader(backup)) }()
 		// The leader has the state; sending it to the others takes longer.
-		poll.Until(t, "the restored state at the leader", func() bool { return lone.Store().Epoch() > epoch || len(done) > 0 })
+		poll.Until(t, "the restored state at the leader", func() bool {
+			return lone.Store().Epoch() > epoch || len(done) > 0
+		})
 		c.Isolate(i)
 		poll.Until(t, "the restore's end", func() bool { return len(done) > 0 || lone.Err() != nil })
 		if lone.Err() != nil {
@@ -276,7 +284,8 @@ func TestLeaderDiesDuringRestore(t *testing.T) {
 			t.Fatalf("it serves %d in epoch %d, while the others are in %d", count(v, "x"), v.Epoch(), epoch)
 		}
 		err := c.Node(i).Err()
-		return err != nil && strings.Contains(err.Error(), "never committed") && strings.Contains(err.Error(), "let it join again")
+		return err != nil && strings.Contains(err.Error(), "never committed") &&
+			strings.Contains(err.Error(), "let it join again")
 	})
 }
 

@@ -47,7 +47,8 @@ func (n *Node) stepKeys(ctx context.Context, lead *Lead, v *state.View) (done bo
 		})
 	case k.Next != "" && n.fetchKeys(ctx, []string{k.Next}) == nil && n.keys.ring.Has(k.Next):
 		return false, nil
-	case k.Next != "" || k.Active == "" || k.Asked: // the next key may be lost with the leader that created it; nothing is wrapped with it yet
+	case k.Next != "" || k.Active == "" || k.Asked:
+		// The next key may be lost with the leader that created it; nothing is wrapped with it yet.
 		return false, n.nextKey(ctx, lead, k)
 	}
 	return true, n.rewrap(ctx, lead, v, k.Active)
@@ -77,7 +78,10 @@ const rewrapBatch = 64
 // wrappedBy reports whether all keys of a domain are wrapped with that cluster key.
 func wrappedBy(d *state.DataKeys, id string) bool {
 	all := true
-	_ = d.Each(func(w seal.Wrapped, _ string) error { all = all && w.By == id; return nil })
+	_ = d.Each(func(w seal.Wrapped, _ string) error {
+		all = all && w.By == id
+		return nil
+	})
 	return all
 }
 
@@ -168,7 +172,8 @@ func (n *Node) RotateClusterKey(ctx context.Context) error {
 	if err != nil {
 		return err
 	}
-	return n.waitFor(ctx, "the cluster key is not yet rotated on all members; the rotation continues in the background, and muster cluster status shows its progress", func(v *state.View) bool {
+	return n.waitFor(ctx, "the cluster key is not yet rotated on all members; "+
+		"the rotation continues in the background, and muster cluster status shows its progress", func(v *state.View) bool {
 		return state.ClusterKeysOf(v).Round > round && !keyStatusOf(v).Rotating
 	})
 }
@@ -199,7 +204,10 @@ func (n *Node) sealOnce(ctx context.Context, lead *Lead) error {
 		}
 		sealed += len(rows)
 		for done := 0; len(rows) > 0; rows = rows[done:] {
-			if err := lead.Update(ctx, func(tx *state.Tx) (err error) { done, err = state.Reseal(tx, rows); return err }); err != nil {
+			if err := lead.Update(ctx, func(tx *state.Tx) (err error) {
+				done, err = state.Reseal(tx, rows)
+				return err
+			}); err != nil {
 				return err
 			}
 		}

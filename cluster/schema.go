@@ -14,7 +14,9 @@ import (
 func (n *Node) raiseSchema(ctx context.Context, lead *Lead) error {
 	return n.watch(ctx, func(v *state.View) (time.Duration, error) {
 		if common := n.commonSchema(v); common > state.SchemaOf(v) {
-			if err := lead.Update(ctx, func(tx *state.Tx) error { return state.RaiseSchema(tx, n.commonSchema(tx)) }); err != nil {
+			if err := lead.Update(ctx, func(tx *state.Tx) error {
+				return state.RaiseSchema(tx, n.commonSchema(tx))
+			}); err != nil {
 				return 0, fmt.Errorf("raising the schema to %d: %w", common, err)
 			}
 			n.log.Info("the schema was raised, since all members support it", "schema", common)
@@ -56,8 +58,9 @@ func (n *Node) recordSchema(v *state.View) (time.Duration, error) {
 	return 0, nil
 }
 
-// checkDirectorySchema returns an error if the text of node.json has a schema that this software does not support. It reads only the
-// two fields that every schema must keep, so that a later format is not reported as damage, with the advice to delete it.
+// checkDirectorySchema returns an error if the text of node.json has a schema that this software does not support. It
+// reads only the two fields that every schema must keep, so that a later format is not reported as damage, with the
+// advice to delete it.
 func checkDirectorySchema(cfg Config, text []byte) error {
 	var stable struct {
 		Schema  int    `json:"schema"`

@@ -60,7 +60,8 @@ func TestSchemaIsRaisedWhenAllMembersSupportIt(t *testing.T) {
 	})
 	c.Kill(2)
 	_, err := open(t, cluster.Config{Name: "node-2", DataDir: c.DataDir(2), Schema: int(state.Schema), Version: "1.0.0"})
-	if err == nil || !strings.Contains(err.Error(), "version 2.0.0 or later") || !strings.Contains(err.Error(), "schema 2") {
+	if err == nil || !strings.Contains(err.Error(), "version 2.0.0 or later") ||
+		!strings.Contains(err.Error(), "schema 2") {
 		t.Errorf("an older node on a directory of the raised schema: %v", err)
 	}
 	token, err := c.Leader().CreateJoinToken(t.Context(), time.Hour)
@@ -68,7 +69,11 @@ func TestSchemaIsRaisedWhenAllMembersSupportIt(t *testing.T) {
 		t.Fatal(err)
 	}
 	_, err = open(t, cluster.Config{
-		Name: "old", DataDir: filepath.Join(t.TempDir(), "data"), Schema: int(state.Schema), Version: "1.0.0", Bootstrap: cluster.Bootstrap{Token: token},
+		Name:      "old",
+		DataDir:   filepath.Join(t.TempDir(), "data"),
+		Schema:    int(state.Schema),
+		Version:   "1.0.0",
+		Bootstrap: cluster.Bootstrap{Token: token},
 	})
 	if model.CodeOf(err) != model.Conflict || !strings.Contains(err.Error(), "version 2.0.0 or later") {
 		t.Errorf("an older joiner: %v", err)

@@ -30,10 +30,11 @@ type joinSecret struct {
 	key  []byte
 }
 
-var errOtherSecret error = model.Errorf(model.Unauthenticated, "it has another join secret, or none: put the same one into --token-file on all nodes")
+var errOtherSecret error = model.Errorf(model.Unauthenticated,
+	"it has another join secret, or none: put the same one into --token-file on all nodes")
 
-// currentKey returns a slow hash of the current secret. A node shows its proof to anything that listens at an address of
-// Bootstrap.Join, so each guess must be expensive.
+// currentKey returns a slow hash of the current secret. A node shows its proof to anything that listens at an address
+// of Bootstrap.Join, so each guess must be expensive.
 func (s *joinSecret) currentKey() ([]byte, error) {
 	if s.read == nil {
 		return nil, errors.New("it was started without --bootstrap-expect")
@@ -45,7 +46,8 @@ func (s *joinSecret) currentKey() ([]byte, error) {
 	case len(text) < 16:
 		return nil, errors.New("the join secret is too short: put at least 16 random characters into the file")
 	case bytes.HasPrefix(text, []byte(tokenPrefix)):
-		return nil, errors.New("--token-file holds a join token instead of the shared secret: to join with it, leave out --bootstrap-expect")
+		return nil, errors.New(
+			"--token-file holds a join token instead of the shared secret: to join with it, leave out --bootstrap-expect")
 	}
 	s.mu.Lock()
 	defer s.mu.Unlock()
@@ -104,7 +106,8 @@ func joinOrFound(ctx context.Context, cfg Config, self peerAddr, instance string
 		return nil, err
 	}
 	if len(boot.Join) < boot.Expect {
-		return nil, fmt.Errorf("--join has too few addresses: give the cluster addresses of all %d nodes, this one included", boot.Expect)
+		return nil, fmt.Errorf("--join has too few addresses: give the cluster addresses of all %d nodes, this one included",
+			boot.Expect)
 	}
 	s.self = waiting{Name: cfg.Name, Instance: instance, Founders: slices.Sorted(slices.Values(boot.Join[:boot.Expect]))}
 	stop, err := s.answerOthers()
@@ -169,7 +172,8 @@ func (s *search) round(ctx context.Context) (*identity, obstacles, error) {
 		case !slices.Equal(ans.Waiting.Founders, s.self.Founders):
 			wait.add(addr, "was started with another --join or --bootstrap-expect: give all nodes the same")
 		case byName[ans.Waiting.Name] != "":
-			wait.add(addr, "has the same name as "+byName[ans.Waiting.Name]+": each address must be that of another node, with a name of its own")
+			wait.add(addr, "has the same name as "+byName[ans.Waiting.Name]+
+				": each address must be that of another node, with a name of its own")
 		default:
 			byName[ans.Waiting.Name] = addr
 			if addr == s.self.Founders[0] {

@@ -42,9 +42,17 @@ func seek(t *testing.T, name, addr, secret string, expect int, join ...string) *
 	s := &seeker{}
 	s.secret.Store(secret)
 	cfg := cluster.Config{
-		Name: name, DataDir: t.TempDir(), ClusterAddr: addr, Tables: clustertest.Tables(), Log: slog.New(slog.NewTextHandler(s, nil)),
-		Autopilot: cluster.Autopilot{Stabilization: 100 * time.Millisecond},
-		Bootstrap: cluster.Bootstrap{Expect: expect, Join: join, Secret: func() ([]byte, error) { return []byte(s.secret.Load().(string)), nil }},
+		Name:        name,
+		DataDir:     t.TempDir(),
+		ClusterAddr: addr,
+		Tables:      clustertest.Tables(),
+		Log:         slog.New(slog.NewTextHandler(s, nil)),
+		Autopilot:   cluster.Autopilot{Stabilization: 100 * time.Millisecond},
+		Bootstrap: cluster.Bootstrap{
+			Expect: expect,
+			Join:   join,
+			Secret: func() ([]byte, error) { return []byte(s.secret.Load().(string)), nil },
+		},
 	}
 	var wg sync.WaitGroup
 	wg.Go(func() {
@@ -113,12 +121,15 @@ func TestReplacedJoinSecretAdmitsNoNode(t *testing.T) {
 	for _, m := range members {
 		m.secret.Store("the next secret of the installation")
 	}
-	seek(t, "mallory", freeAddr(t), joinSecret, 2, addrs...).waitsBecause(t, "is a member of a cluster, but it has another join secret")
+	seek(t, "mallory", freeAddr(t), joinSecret, 2, addrs...).waitsBecause(t,
+		"is a member of a cluster, but it has another join secret")
 	n := seek(t, "carol", freeAddr(t), "the next secret of the installation", 2, addrs...).member(t)
 	if err := n.WaitReady(t.Context()); err != nil {
 		t.Fatal(err)
 	}
-	if all := n.Members(); len(all) != 3 || slices.ContainsFunc(all, func(m cluster.Member) bool { return m.Name == "mallory" }) {
+	if all := n.Members(); len(all) != 3 || slices.ContainsFunc(all, func(m cluster.Member) bool {
+		return m.Name == "mallory"
+	}) {
 		t.Errorf("the members are %+v", all)
 	}
 }
@@ -126,9 +137,11 @@ func TestReplacedJoinSecretAdmitsNoNode(t *testing.T) {
 func TestNodesThatDisagreeCreateNoCluster(t *testing.T) {
 	t.Parallel()
 	for reason, second := range map[string]func(addrs []string) *seeker{
-		"another join secret": func(a []string) *seeker { return seek(t, "bravo", a[1], "not the secret of the others", 2, a...) },
-		"another --join":      func(a []string) *seeker { return seek(t, "bravo", a[1], joinSecret, 2, a[1], "127.0.0.1:1") },
-		"the same name":       func(a []string) *seeker { return seek(t, "alfa", a[1], joinSecret, 2, a...) },
+		"another join secret": func(a []string) *seeker {
+			return seek(t, "bravo", a[1], "not the secret of the others", 2, a...)
+		},
+		"another --join": func(a []string) *seeker { return seek(t, "bravo", a[1], joinSecret, 2, a[1], "127.0.0.1:1") },
+		"the same name":  func(a []string) *seeker { return seek(t, "alfa", a[1], joinSecret, 2, a...) },
 	} {
 		addrs := []string{freeAddr(t), freeAddr(t)}
 		slices.Sort(addrs)
@@ -165,11 +178,16 @@ func TestAttackerCanNeitherRelayNorObtainProofOfJoinSecret(t *testing.T) {
 	}
 	defer func() { _ = c.Close() }()
 	var request map[string]any
-	if _, err := io.ReadFull(c, make([]byte, 1)); err != nil || json.NewDecoder(c).Decode(&request) != nil || request["proof"] == nil {
+	if _, err := io.ReadFull(c, make([]byte, 1)); err != nil ||
+		json.NewDecoder(c).Decode(&request) != nil || request["proof"] == nil {
 		t.Fatalf("the request is %v: %v", request, err)
 	}
 	cas, _ := pki.Authorities{ca}.PEM()
-	if err := json.NewEncoder(c).Encode(map[string]any{"proof": request["proof"], "cas": cas, "gossipKey": make([]byte, 32)}); err != nil {
+	if err := json.NewEncoder(c).Encode(map[string]any{
+		"proof":     request["proof"],
+		"cas":       cas,
+		"gossipKey": make([]byte, 32),
+	}); err != nil {
 		t.Fatal(err)
 	}
 	victim.waitsBecause(t, "another join secret")

@@ -15,12 +15,15 @@ import (
 	"github.com/muster-hq/muster/fsm/state"
 )
 
-// siteTables returns the tables of the cluster's identity towards machines. Unlike ownTables they are restored, so agents
-// and platforms recognize any cluster that has the data.
+// siteTables returns the tables of the cluster's identity towards machines. Unlike ownTables they are restored, so
+// agents and platforms recognize any cluster that has the data.
 func siteTables() []state.TableDef {
 	return []state.TableDef{
 		state.Define[site](state.TableOptions[site]{}),
-		state.Define[busAuthority](state.TableOptions[busAuthority]{Secret: true, Sealed: func(state.Reader, *busAuthority) string { return state.DomainSite }}),
+		state.Define[busAuthority](state.TableOptions[busAuthority]{
+			Secret: true,
+			Sealed: func(state.Reader, *busAuthority) string { return state.DomainSite },
+		}),
 	}
 }
 
@@ -100,7 +103,12 @@ func putBusAuthorities(tx *state.Tx, s site, seed []byte, all pki.Authorities) e
 	s.Pin = all[0].Fingerprint()
 	s.Cert = all[0].Cert().Raw
 	s.Version = s.Version + 1
-	return errors.Join(state.Put(tx, &s), state.Put(tx, &busAuthority{CertPEM: all[0].CertPEM(), KeyPEM: key, Others: others, Seed: seed}))
+	return errors.Join(state.Put(tx, &s), state.Put(tx, &busAuthority{
+		CertPEM: all[0].CertPEM(),
+		KeyPEM:  key,
+		Others:  others,
+		Seed:    seed,
+	}))
 }
 
 // busAuthoritiesWith returns the row of the bus and its authorities, followed by those that the keys of a ring derive.
@@ -123,8 +131,8 @@ func busAuthoritiesWith(r state.Reader, ring *seal.Keyring) (*busAuthority, pki.
 	return row, all, nil
 }
 
-// deriveBusAuthority makes the authority of a cluster key the current one, and marks all others as replaced. They include
-// those of the node's other keys, since a restore may have lost rotations.
+// deriveBusAuthority makes the authority of a cluster key the current one, and marks all others as replaced. They
+// include those of the node's other keys, since a restore may have lost rotations.
 func (n *Node) deriveBusAuthority(tx *state.Tx, keyID string) error {
 	s := siteOf(tx)
 	key, err := n.keys.ring.Get(keyID)
@@ -146,8 +154,8 @@ func (n *Node) deriveBusAuthority(tx *state.Tx, keyID string) error {
 	return putBusAuthorities(tx, s, row.Seed, all)
 }
 
-// RememberBusAuthorities lets agents connect that pin an authority from a rotation after the restored snapshot. ring has
-// the keys of the snapshot's cluster, which are not stored. These agents keep their pin until the next rotation.
+// RememberBusAuthorities lets agents connect that pin an authority from a rotation after the restored snapshot. ring
+// has the keys of the snapshot's cluster, which are not stored. These agents keep their pin until the next rotation.
 func (n *Node) RememberBusAuthorities(ctx context.Context, ring *seal.Keyring) error {
 	return n.Update(ctx, func(tx *state.Tx) error {
 		if siteOf(tx).ID == "" { // the snapshot is from a cluster's first moments
@@ -169,15 +177,15 @@ func (n *Node) ClusterID() string {
 	return n.id.Identity().ClusterID
 }
 
-// BusFingerprint returns the SHA-256 in hex of the authority that agents pin. It is "" until the first leader starts its
-// duties.
+// BusFingerprint returns the SHA-256 in hex of the authority that agents pin. It is "" until the first leader starts
+// its duties.
 func BusFingerprint(r state.Reader) string { return siteOf(r).Pin }
 
 // BusCA returns the authority that agents pin, and those that it has replaced.
 func BusCA(r state.Reader) model.BusCA { return siteOf(r).BusCA }
 
-// BusTLS returns the TLS configuration for the bus. The certificate has the name pki.BusName, and follows the authorities in
-// the state. It does not expire, so no clock can lock agents out; its key never leaves this process.
+// BusTLS returns the TLS configuration for the bus. The certificate has the name pki.BusName, and follows the
+// authorities in the state. It does not expire, so no clock can lock agents out; its key never leaves this process.
 func (n *Node) BusTLS() *tls.Config {
 	type issued struct {
 		epoch   uint64
@@ -185,30 +193,33 @@ func (n *Node) BusTLS() *tls.Config {
 		chain   *tls.Certificate
 	}
 	var current atomic.Pointer[issued]
-	return &tls.Config{MinVersion: tls.VersionTLS13, GetCertificate: func(*tls.ClientHelloInfo) (*tls.Certificate, error) {
-		v := n.Local()
-		now := issued{epoch: v.Epoch(), version: siteOf(v).Version}
-		if last := current.Load(); last != nil && last.epoch == now.epoch && last.version == now.version {
-			return last.chain, nil
-		}
-		row, err := getSealed[busAuthority](v, siteKey)
-		if err != nil {
-			return nil, err
-		}
-		all, err := row.all()
-		if err != nil {
-			return nil, err
-		}
-		if now.chain, err = all.IssueForAll(pki.Subject{Name: n.cfg.Name, Instance: n.instance}); err != nil {
-			return nil, err
-		}
-		current.Store(&now)
-		return now.chain, nil
-	}}
+	return &tls.Config{
+		MinVersion: tls.VersionTLS13,
+		GetCertificate: func(*tls.ClientHelloInfo) (*tls.Certificate, error) {
+			v := n.Local()
+			now := issued{epoch: v.Epoch(), version: siteOf(v).Version}
+			if last := current.Load(); last != nil && last.epoch == now.epoch && last.version == now.version {
+				return last.chain, nil
+			}
+			row, err := getSealed[busAuthority](v, siteKey)
+			if err != nil {
+				return nil, err
+			}
+			all, err := row.all()
+			if err != nil {
+				return nil, err
+			}
+			if now.chain, err = all.IssueForAll(pki.Subject{Name: n.cfg.Name, Instance: n.instance}); err != nil {
+				return nil, err
+			}
+			current.Store(&now)
+			return now.chain, nil
+		},
+	}
 }
 
-// getSealed returns an encrypted row that storeSecrets writes. The error's code is Unavailable before that, and while this
-// node lacks the cluster's key.
+// getSealed returns an encrypted row that storeSecrets writes. The error's code is Unavailable before that, and while
+// this node lacks the cluster's key.
 func getSealed[T any, P interface {
 	*T
 	state.Row

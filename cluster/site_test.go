@@ -18,7 +18,10 @@ import (
 // busPin waits until a new cluster has the authority that agents pin, and returns its fingerprint.
 func busPin(t *testing.T, n *cluster.Node) (pin string) {
 	t.Helper()
-	poll.Until(t, "the authority of the bus", func() bool { pin = cluster.BusFingerprint(n.Local()); return pin != "" })
+	poll.Until(t, "the authority of the bus", func() bool {
+		pin = cluster.BusFingerprint(n.Local())
+		return pin != ""
+	})
 	return pin
 }
 
@@ -75,7 +78,8 @@ func TestRestoreBringsBackIDAndAuthorityOfBus(t *testing.T) {
 	}
 	running := c.Node(1).BusTLS()
 	nodes := c.Node(1).Fingerprint()
-	if err := shake(running, pki.PinnedTLS(busPin(t, c.Node(1)), pki.BusName)); err != nil || dialBus(c.Node(1), pin) == nil {
+	if err := shake(running, pki.PinnedTLS(busPin(t, c.Node(1)), pki.BusName)); err != nil ||
+		dialBus(c.Node(1), pin) == nil {
 		t.Fatalf("before the restore the bus must have its own authority: %v", err)
 	}
 	if err := c.Node(0).RestoreSealed(t.Context(), &snapshot, keys); err != nil {

@@ -31,7 +31,11 @@ func (n *Node) Stats() Stats {
 		LeaderChanges: n.elections.total.Load(),
 		StateBytes:    n.stateBytes(),
 		Certificates:  map[string]time.Time{"node": id.Expires(), "ca": id.CA.NotAfter},
-		Keys:          map[string]time.Time{"cluster": state.ClusterKeysOf(view).Since, "node_ca": authorityOf(view).Since, "bus_ca": siteOf(view).Since},
+		Keys: map[string]time.Time{
+			"cluster": state.ClusterKeysOf(view).Since,
+			"node_ca": authorityOf(view).Since,
+			"bus_ca":  siteOf(view).Since,
+		},
 	}
 	if ring, err := getSealed[gossipRing](view, gossipRingKey); err == nil {
 		s.Keys["gossip"] = ring.Since

@@ -57,15 +57,36 @@ type heldKeys struct {
 func (n *Node) info() info {
 	in := info{
 		Member: Member{
-			Name: n.cfg.Name, Instance: n.instance, ClusterAddr: n.self.Cluster, APIAddr: n.cfg.APIAddr, GossipAddr: n.self.Gossip,
-			Version: n.cfg.Version, Schema: n.cfg.Schema, LowOnDisk: n.disk.Disk.Low(),
+			Name:        n.cfg.Name,
+			Instance:    n.instance,
+			ClusterAddr: n.self.Cluster,
+			APIAddr:     n.cfg.APIAddr,
+			GossipAddr:  n.self.Gossip,
+			Version:     n.cfg.Version,
+			Schema:      n.cfg.Schema,
+			LowOnDisk:   n.disk.Disk.Low(),
 		},
-		Applied: n.store.AppliedIndex(), Term: n.raft.CurrentTerm(), Leader: n.leaderName(), ContactMs: -1, LastIndex: n.raft.LastIndex(),
-		LogStore: n.cfg.RaftStore, CertExpires: n.id.Identity().Expires(), Disk: n.disk.Disk.Problem(),
-		Elections: n.elections.count(time.Now()), Warnings: n.Warnings(), Clock: n.cfg.Now(), Time: n.now(), Expect: n.cfg.Bootstrap.Expect,
+		Applied:     n.store.AppliedIndex(),
+		Term:        n.raft.CurrentTerm(),
+		Leader:      n.leaderName(),
+		ContactMs:   -1,
+		LastIndex:   n.raft.LastIndex(),
+		LogStore:    n.cfg.RaftStore,
+		CertExpires: n.id.Identity().Expires(),
+		Disk:        n.disk.Disk.Problem(),
+		Elections:   n.elections.count(time.Now()),
+		Warnings:    n.Warnings(),
+		Clock:       n.cfg.Now(),
+		Time:        n.now(),
+		Expect:      n.cfg.Bootstrap.Expect,
 	}
 	cas, step := n.authorities.get()
-	in.heldKeys = heldKeys{ClusterKeys: n.keys.ring.IDs(), ExportedKey: n.exportedKey(), Authorities: cas.Fingerprints(), AuthorityStep: step}
+	in.heldKeys = heldKeys{
+		ClusterKeys:   n.keys.ring.IDs(),
+		ExportedKey:   n.exportedKey(),
+		Authorities:   cas.Fingerprints(),
+		AuthorityStep: step,
+	}
 	in.LastTerm, _ = strconv.ParseUint(n.raft.Stats()["last_log_term"], 10, 64)
 	if n.raft.State() == raft.Leader {
 		in.ContactMs = 0
@@ -222,8 +243,14 @@ type MemberStatus struct {
 func (n *Node) Status(ctx context.Context) (*Status, error) {
 	leader := n.leaderName()
 	s := &Status{
-		Name: n.cfg.Name, ClusterID: n.ClusterID(), Leader: leader, Term: n.raft.CurrentTerm(), Epoch: n.store.Epoch(),
-		Schema: int(state.SchemaOf(n.Local())), Key: keyStatusOf(n.Local()), Healthy: leader != "",
+		Name:      n.cfg.Name,
+		ClusterID: n.ClusterID(),
+		Leader:    leader,
+		Term:      n.raft.CurrentTerm(),
+		Epoch:     n.store.Epoch(),
+		Schema:    int(state.SchemaOf(n.Local())),
+		Key:       keyStatusOf(n.Local()),
+		Healthy:   leader != "",
 	}
 	servers := n.servers()
 	members := n.membersWith(servers)
@@ -233,17 +260,33 @@ func (n *Node) Status(ctx context.Context) (*Status, error) {
 		if err == nil {
 			infos[m.Name] = in
 			byName[m.Name] = &MemberStatus{
-				Alive: true, ClusterAddr: m.ClusterAddr, APIAddr: in.APIAddr, Version: in.Version, Schema: in.Schema, Applied: in.Applied,
-				LastContactMs: in.ContactMs, LogStore: in.LogStore, SnapshotIndex: in.SnapshotIndex, SnapshotAge: time.Duration(in.SnapshotAgeMs) * time.Millisecond,
-				DiskFree: in.DiskFree, DiskTotal: in.DiskTotal, CertExpires: in.CertExpires, APICertExpires: in.APICertExpires,
-				Detail: in.Detail, Warnings: in.Warnings,
+				Alive:          true,
+				ClusterAddr:    m.ClusterAddr,
+				APIAddr:        in.APIAddr,
+				Version:        in.Version,
+				Schema:         in.Schema,
+				Applied:        in.Applied,
+				LastContactMs:  in.ContactMs,
+				LogStore:       in.LogStore,
+				SnapshotIndex:  in.SnapshotIndex,
+				SnapshotAge:    time.Duration(in.SnapshotAgeMs) * time.Millisecond,
+				DiskFree:       in.DiskFree,
+				DiskTotal:      in.DiskTotal,
+				CertExpires:    in.CertExpires,
+				APICertExpires: in.APICertExpires,
+				Detail:         in.Detail,
+				Warnings:       in.Warnings,
 			}
 			s.Elections = max(s.Elections, in.Elections)
 			return
 		}
 		byName[m.Name] = &MemberStatus{
-			ClusterAddr: m.ClusterAddr, APIAddr: m.APIAddr, Version: m.Version, Schema: m.Schema, LastContactMs: -1,
-			Error: "does not answer: " + strings.TrimPrefix(err.Error(), errNotDone.Error()+": "),
+			ClusterAddr:   m.ClusterAddr,
+			APIAddr:       m.APIAddr,
+			Version:       m.Version,
+			Schema:        m.Schema,
+			LastContactMs: -1,
+			Error:         "does not answer: " + strings.TrimPrefix(err.Error(), errNotDone.Error()+": "),
 		}
 	})
 	voters := 0 // alive voters

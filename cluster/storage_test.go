@@ -58,7 +58,8 @@ func TestLogStoreCannotBeChanged(t *testing.T) {
 			t.Errorf("with no store named: %v", err)
 		}
 	})
-	if _, err := open(t, cluster.Config{Name: "node-0", DataDir: t.TempDir(), RaftStore: "paper"}); err == nil || !strings.Contains(err.Error(), `"paper"`) {
+	if _, err := open(t, cluster.Config{Name: "node-0", DataDir: t.TempDir(), RaftStore: "paper"}); err == nil ||
+		!strings.Contains(err.Error(), `"paper"`) {
 		t.Errorf("an unknown store: %v", err)
 	}
 }
@@ -93,10 +94,15 @@ func TestLogWithMissingEndIsRefused(t *testing.T) {
 		}
 		c.Restart(0) // unchanged, so it must start
 		c.Kill(0)
-		if err := errors.Join(os.RemoveAll(dir), os.CopyFS(dir, os.DirFS(filepath.Join(old, "raft"))), os.WriteFile(filepath.Join(dir, "last"), mark, 0o600)); err != nil {
+		if err := errors.Join(os.RemoveAll(dir), os.CopyFS(dir, os.DirFS(filepath.Join(old, "raft"))),
+			os.WriteFile(filepath.Join(dir, "last"), mark, 0o600)); err != nil {
 			t.Fatal(err)
 		}
-		if _, err := open(t, cluster.Config{Name: "node-0", DataDir: c.DataDir(0), RaftStore: store}); !errors.Is(err, storage.ErrDamaged) {
+		if _, err := open(t, cluster.Config{
+			Name:      "node-0",
+			DataDir:   c.DataDir(0),
+			RaftStore: store,
+		}); !errors.Is(err, storage.ErrDamaged) {
 			t.Errorf("started without what it had acknowledged: %v", err)
 		}
 		if err := os.WriteFile(filepath.Join(dir, "last"), mark[:5], 0o600); err != nil { // as after a power failure

@@ -53,7 +53,12 @@ func TestInvalidForwardedCommitIsRefused(t *testing.T) {
 		t.Fatal(err)
 	}
 	good := commit.Encode(nil)
-	for name, data := range map[string][]byte{"nothing": {}, "garbage": []byte("garbage"), "cut off": good[:len(good)-3], "of another form": append([]byte{200}, good[1:]...)} {
+	for name, data := range map[string][]byte{
+		"nothing":         {},
+		"garbage":         []byte("garbage"),
+		"cut off":         good[:len(good)-3],
+		"of another form": append([]byte{200}, good[1:]...),
+	} {
 		if err := f.Forward(t.Context(), data); model.CodeOf(err) != model.Invalid {
 			t.Errorf("%s: %v", name, err)
 		}

@@ -48,7 +48,8 @@ func (n *Node) NewJoinToken(ctx context.Context, o TokenOptions) (string, JoinTo
 		return "", JoinToken{}, model.Errorf(model.Invalid, "a join token must live longer than %s", o.Life)
 	}
 	if o.Uses < 0 {
-		return "", JoinToken{}, model.Errorf(model.Invalid, "a join token cannot have %d uses: give 1 or more, or 0 for any number", o.Uses)
+		return "", JoinToken{}, model.Errorf(model.Invalid,
+			"a join token cannot have %d uses: give 1 or more, or 0 for any number", o.Uses)
 	}
 	raw := make([]byte, 8+32)
 	if _, err := rand.Read(raw); err != nil {
@@ -68,7 +69,10 @@ func (n *Node) NewJoinToken(ctx context.Context, o TokenOptions) (string, JoinTo
 				state.Delete[joinToken](tx, old.ID)
 			}
 		}
-		row = joinToken{Digest: digest[:], JoinToken: JoinToken{ID: t.ID, Created: tx.Now(), Expires: tx.Now().Add(o.Life), Uses: o.Uses}}
+		row = joinToken{
+			Digest:    digest[:],
+			JoinToken: JoinToken{ID: t.ID, Created: tx.Now(), Expires: tx.Now().Add(o.Life), Uses: o.Uses},
+		}
 		return state.Put(tx, &row)
 	})
 	if err != nil {
@@ -152,15 +156,18 @@ func useToken(tx *state.Tx, req joinRequest) error {
 	case !ok || subtle.ConstantTimeCompare(digest[:], t.Digest) != 1:
 		return model.Errorf(model.Unauthenticated, "this join token is unknown to the cluster: %s", another)
 	case !t.Revoked.IsZero():
-		return model.Errorf(model.Unauthenticated, "the join token %s was revoked at %s: %s", t.ID, t.Revoked.Format(time.RFC3339), another)
+		return model.Errorf(model.Unauthenticated, "the join token %s was revoked at %s: %s",
+			t.ID, t.Revoked.Format(time.RFC3339), another)
 	case !tx.Now().Before(t.Expires):
-		return model.Errorf(model.Unauthenticated, "the join token expired at %s: %s", t.Expires.Format(time.RFC3339), another)
+		return model.Errorf(model.Unauthenticated, "the join token expired at %s: %s",
+			t.Expires.Format(time.RFC3339), another)
 	}
 	if m, ok := state.Get[Member](tx, req.Member.Name); ok && m.Instance == req.Member.Instance {
 		return nil
 	}
 	if t.Uses > 0 && t.Used >= t.Uses {
-		return model.Errorf(model.Unauthenticated, "the join token %s is used up: %d of %d nodes have joined with it: %s", t.ID, t.Used, t.Uses, another)
+		return model.Errorf(model.Unauthenticated, "the join token %s is used up: %d of %d nodes have joined with it: %s",
+			t.ID, t.Used, t.Uses, another)
 	}
 	next := *t
 	next.Used++

@@ -28,7 +28,8 @@ func (f *fakeClock) pass(d time.Duration) { f.ahead.Add(int64(d)) }
 func TestExpiredRevokedAndUsedTokensAreRefused(t *testing.T) {
 	t.Parallel()
 	clock := &fakeClock{}
-	c := clustertest.New(t, 1, clustertest.StableLeader(), clustertest.WithConfig(func(_ int, cfg *cluster.Config) { cfg.Now = clock.now }))
+	c := clustertest.New(t, 1, clustertest.StableLeader(),
+		clustertest.WithConfig(func(_ int, cfg *cluster.Config) { cfg.Now = clock.now }))
 	n := c.Node(0)
 	make := func(o cluster.TokenOptions) (string, string) {
 		t.Helper()
@@ -53,7 +54,12 @@ func TestExpiredRevokedAndUsedTokensAreRefused(t *testing.T) {
 		}
 	}
 	clock.pass(2 * time.Minute)
-	if _, err := open(t, cluster.Config{Name: "first", DataDir: t.TempDir(), Now: clock.now, Bootstrap: cluster.Bootstrap{Token: once}}); err != nil {
+	if _, err := open(t, cluster.Config{
+		Name:      "first",
+		DataDir:   t.TempDir(),
+		Now:       clock.now,
+		Bootstrap: cluster.Bootstrap{Token: once},
+	}); err != nil {
 		t.Fatal(err)
 	}
 	c.WaitVoters(2)
@@ -63,7 +69,12 @@ func TestExpiredRevokedAndUsedTokensAreRefused(t *testing.T) {
 		"revoked": {revoked, "the join token " + revokedID + " was revoked at"},
 	} {
 		dir := filepath.Join(t.TempDir(), "data")
-		_, err := open(t, cluster.Config{Name: "second", DataDir: dir, Now: clock.now, Bootstrap: cluster.Bootstrap{Token: tc.token}})
+		_, err := open(t, cluster.Config{
+			Name:      "second",
+			DataDir:   dir,
+			Now:       clock.now,
+			Bootstrap: cluster.Bootstrap{Token: tc.token},
+		})
 		if model.CodeOf(err) != model.Unauthenticated || !strings.Contains(err.Error(), tc.text) {
 			t.Errorf("%s: %v, expected %q", name, err, tc.text)
 		}
@@ -79,7 +90,8 @@ func TestExpiredRevokedAndUsedTokensAreRefused(t *testing.T) {
 		t.Fatalf("%+v, %v", list, err)
 	}
 	for _, tok := range list {
-		if (tok.ID == onceID && (tok.Used != 1 || tok.Uses != 1)) || (tok.ID == revokedID && (tok.Used != 0 || tok.Revoked.IsZero())) || tok.Created.IsZero() {
+		if (tok.ID == onceID && (tok.Used != 1 || tok.Uses != 1)) ||
+			(tok.ID == revokedID && (tok.Used != 0 || tok.Revoked.IsZero())) || tok.Created.IsZero() {
 			t.Errorf("listed %+v", tok)
 		}
 	}

@@ -37,10 +37,12 @@ func TestErrorsSurviveEncoding(t *testing.T) {
 		}
 	}
 	var me *model.Error
-	if got := decodeError(encodeError(fmt.Errorf("%w: %w", errNotDone, errQueueFull()))); !errors.As(got, &me) || me.RetryAfter != retryAfter || me.Code != model.Unavailable {
+	if got := decodeError(encodeError(fmt.Errorf("%w: %w", errNotDone, errQueueFull()))); !errors.As(got, &me) ||
+		me.RetryAfter != retryAfter || me.Code != model.Unavailable {
 		t.Errorf("a full queue arrives as %v", got)
 	}
-	if got := decodeError(encodeError(fmt.Errorf("%w: %w", errNotDone, errExpired))); !errors.Is(got, errExpired) || !errors.Is(got, errNotDone) {
+	if got := decodeError(encodeError(fmt.Errorf("%w: %w", errNotDone, errExpired))); !errors.Is(got, errExpired) ||
+		!errors.Is(got, errNotDone) {
 		t.Errorf("an expired commit arrives as %v", got)
 	}
 	if err := decodeError(nil); !errors.Is(err, errUnknown) {
@@ -77,7 +79,9 @@ func TestOnlyRefusedEntriesAreNotDone(t *testing.T) {
 			t.Errorf("%v: %v", err, got)
 		}
 	}
-	for _, err := range []error{raft.ErrLeadershipLost, raft.ErrRaftShutdown, raft.ErrAbortedByRestore, errors.New("another")} {
+	for _, err := range []error{
+		raft.ErrLeadershipLost, raft.ErrRaftShutdown, raft.ErrAbortedByRestore, errors.New("another"),
+	} {
 		if got := classify(err); errors.Is(got, errNotDone) || !errors.Is(got, errUnknown) || !errors.Is(got, err) {
 			t.Errorf("%v: %v", err, got)
 		}
@@ -129,7 +133,10 @@ func TestRPC(t *testing.T) {
 			}
 			return append([]byte(peer.Name+":"), body...), nil
 		}, 1<<20, slog.New(slog.DiscardHandler))
-		t.Cleanup(func() { _ = mux.Close(); r.close() })
+		t.Cleanup(func() {
+			_ = mux.Close()
+			r.close()
+		})
 		return r
 	}
 	a := end("alfa")
@@ -142,7 +149,10 @@ func TestRPC(t *testing.T) {
 		t.Errorf("refused: %v", err)
 	}
 	ctx, cancel := context.WithCancel(t.Context())
-	go func() { <-stuck; cancel() }()
+	go func() {
+		<-stuck
+		cancel()
+	}()
 	if _, err := a.call(ctx, addr, 's', nil); !errors.Is(err, errUnknown) {
 		t.Errorf("no response: %v", err)
 	}

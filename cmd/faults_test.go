@@ -9,8 +9,8 @@ import (
 	"testing"
 )
 
-// TestFaultsNameTests: each test that docs/explanation/faults.md names is there, and each row of its table names one. A name that ends in dots
-// stands for all that begin so.
+// TestFaultsNameTests: each test that docs/explanation/faults.md names is there, and each row of its table names one. A
+// name that ends in dots stands for all that begin so.
 func TestFaultsNameTests(t *testing.T) {
 	doc, err := os.ReadFile(filepath.Join("..", "docs", "explanation", "faults.md"))
 	if err != nil {
@@ -35,7 +35,8 @@ func TestFaultsNameTests(t *testing.T) {
 	seen := 0
 	for _, line := range strings.Split(string(doc), "\n") {
 		names := name.FindAllString(line, -1)
-		if strings.HasPrefix(line, "| ") && !strings.HasPrefix(line, "| fault") && !strings.HasPrefix(line, "| what") && !strings.HasPrefix(line, "| variable") &&
+		if strings.HasPrefix(line, "| ") && !strings.HasPrefix(line, "| fault") && !strings.HasPrefix(line, "| what") &&
+			!strings.HasPrefix(line, "| variable") &&
 			!strings.HasPrefix(line, "| `MUSTER_") && len(names) == 0 {
 			t.Errorf("no test is named in %q", line)
 		}

@@ -11,8 +11,8 @@ import (
 	"testing"
 )
 
-// TestFuzzTargets compares the table of docs/develop/fuzzing.md with the targets that there are: each target stands in it, for
-// what it reads, and each one that it names exists.
+// TestFuzzTargets compares the table of docs/develop/fuzzing.md with the targets that there are: each target stands in
+// it, for what it reads, and each one that it names exists.
 func TestFuzzTargets(t *testing.T) {
 	there := map[string]bool{}
 	target := regexp.MustCompile(`(?m)^func (Fuzz\w+)\(`)
@@ -41,7 +41,8 @@ func TestFuzzTargets(t *testing.T) {
 	named := map[string]bool{}
 	for line := range strings.Lines(string(doc)) {
 		cells := strings.Split(strings.Trim(strings.TrimSpace(line), "|"), "|")
-		if !strings.HasPrefix(line, "|") || len(cells) != 3 || strings.HasPrefix(cells[0], "---") || strings.TrimSpace(cells[0]) == "Input" {
+		if !strings.HasPrefix(line, "|") || len(cells) != 3 || strings.HasPrefix(cells[0], "---") ||
+			strings.TrimSpace(cells[0]) == "Input" {
 			continue
 		}
 		rows++

@@ -70,7 +70,8 @@ func report(t *testing.T, args string, sources ...string) (string, error) {
 }
 
 func TestOnlySkipsWithoutShortFailCI(t *testing.T) {
-	if out, err := report(t, "-run TestShort", skippingTests); err != nil || !strings.HasSuffix(out, "2 passed, 0 failed, 0 skipped\n") {
+	if out, err := report(t, "-run TestShort", skippingTests); err != nil ||
+		!strings.HasSuffix(out, "2 passed, 0 failed, 0 skipped\n") {
 		t.Errorf("a test that -short leaves out: %v\n%s", err, out)
 	}
 	out, err := report(t, "-run TestMissing", skippingTests)
@@ -90,7 +91,8 @@ func TestOnlyTestsOfTheTagRun(t *testing.T) {
 	if err != nil || !strings.Contains(out, "TestGuest") || !strings.HasSuffix(out, "\n1 passed, 0 failed, 0 skipped\n") {
 		t.Errorf("%v\n%s", err, out)
 	}
-	if out, err := report(t, "-only lba ./...", skippingTests, labTests); err == nil || !strings.Contains(out, "no test in ./... has the build tag lba") {
+	if out, err := report(t, "-only lba ./...", skippingTests, labTests); err == nil ||
+		!strings.Contains(out, "no test in ./... has the build tag lba") {
 		t.Errorf("a tag without tests: %v\n%s", err, out)
 	}
 }
@@ -100,7 +102,8 @@ func TestReportListsTwentySlowestTests(t *testing.T) {
 	for i := range 25 {
 		source += fmt.Sprintf("println(`--- PASS: Test%[1]d (%[1]d.00s)`)\n", i*7%25)
 	}
-	out, err := report(t, "", source+"println(`--- PASS: TestParent (0.00s)\n    --- PASS: TestParent/parallel (100.00s)`)}")
+	out, err := report(t, "",
+		source+"println(`--- PASS: TestParent (0.00s)\n    --- PASS: TestParent/parallel (100.00s)`)}")
 	_, list, _ := strings.Cut(out, "== slowest tests\n")
 	want := "  100.0 s  p TestParent\n"
 	for i := 24; i > 5; i-- {

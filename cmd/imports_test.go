@@ -9,7 +9,8 @@ import (
 
 const module = "github.com/muster-hq/muster/"
 
-// dependencies returns, for each package of the module, those of the module that it depends on. The paths are relative to the module.
+// dependencies returns, for each package of the module, those of the module that it depends on. The paths are relative
+// to the module.
 func dependencies(t *testing.T) map[string][]string {
 	t.Helper()
 	out, err := exec.Command("go", "list", "-f", `{{.ImportPath}} {{join .Deps " "}}`, module+"...").Output()
@@ -51,35 +52,79 @@ func rules() []rule {
 		{[]string{"internal/jsonschema"}, nil, nil, "checking values imports nothing of ours"},
 		{[]string{"fsm/state"}, nil, []string{"fsm/model", "fsm/seal"}, "the state knows rows, not rules"},
 		{[]string{"fsm/rules/lookup"}, nil, []string{"fsm/model", "fsm/state"}, "finding objects needs no rules of writes"},
-		{[]string{"fsm/rules/plan"}, nil, []string{"fsm/model", "fsm/state", "fsm/rules/lookup", "internal/freemarker"}, "planning is pure"},
-		{[]string{"fsm/rules/notify"}, nil, []string{"fsm/model", "fsm/state", "fsm/rules/lookup"}, "reports know neither plans nor the writes that cause them"},
-		{[]string{"fsm/rules/account"}, nil, []string{"fsm/model", "fsm/state", "fsm/rules/lookup"}, "accounts are not part of orchestration"},
-		{[]string{"fsm/rules/usage"}, nil, []string{"fsm/model", "fsm/state", "fsm/rules/lookup"}, "usage is counted by the rules that cause it"},
-		{[]string{"fsm/rules/agents"}, nil, []string{"fsm/model", "fsm/state", "fsm/rules/lookup", "fsm/rules/usage", "fsm/rules/plan", "fsm/rules/notify", "internal/freemarker"}, "what agents report needs no rules of other writes"},
-		{[]string{"fsm/rules/fleet"}, nil, []string{"fsm/model", "fsm/state", "fsm/rules/lookup", "fsm/rules/usage", "fsm/rules/plan", "fsm/rules/notify", "fsm/rules/agents", "fsm/rules/document", "fsm/rules/inventory", "internal/freemarker"}, "questions about hosts need no rules of writes"},
-		{[]string{"fsm/rules/document"}, nil, []string{"fsm/model", "fsm/state", "fsm/rules/lookup", "fsm/rules/usage", "fsm/rules/plan", "fsm/rules/notify", "fsm/rules/agents", "internal/freemarker"}, "documents are read, not written"},
-		{[]string{"fsm/rules/orchestrate"}, nil, []string{"fsm/rules/agents", "fsm/rules/fleet", "fsm/rules/inventory", "fsm/rules/document", "fsm/model", "internal/jsonschema", "fsm/state", "fsm/rules/lookup", "fsm/rules/usage", "fsm/rules/plan", "fsm/rules/notify", "internal/freemarker"}, "writes are functions over a Tx"},
-		{[]string{"fsm/rules/rulestest"}, nil, []string{"fsm", "internal/freemarker", "internal/jsonschema"}, "rules are tested without API, cluster or bus"},
-		{[]string{"api"}, []string{"api/client", "api/spec", "api/auth", "api/archive"}, []string{"fsm/model", "fsm/state", "fsm/rules/lookup", "fsm/rules/usage", "fsm/rules/plan", "fsm/rules/notify", "fsm/rules/account", "fsm/rules/agents", "fsm/rules/document", "fsm/rules/fleet", "fsm/rules/inventory", "fsm/rules/gate", "fsm/rules/jobs", "fsm/rules/rollout", "fsm/rules/drift", "fsm/rules/orchestrate", "internal/jsonschema", "internal/freemarker", "internal/limits", "fsm/model/ordered", "library"}, apart},
-		{[]string{"api/archive"}, nil, []string{"fsm/model", "fsm/model/ordered"}, "server and client read the same archives"},
+		{[]string{"fsm/rules/plan"}, nil, []string{
+			"fsm/model", "fsm/state", "fsm/rules/lookup", "internal/freemarker",
+		}, "planning is pure"},
+		{[]string{"fsm/rules/notify"}, nil, []string{"fsm/model", "fsm/state", "fsm/rules/lookup"},
+			"reports know neither plans nor the writes that cause them"},
+		{[]string{"fsm/rules/account"}, nil, []string{"fsm/model", "fsm/state", "fsm/rules/lookup"},
+			"accounts are not part of orchestration"},
+		{[]string{"fsm/rules/usage"}, nil, []string{"fsm/model", "fsm/state", "fsm/rules/lookup"},
+			"usage is counted by the rules that cause it"},
+		{[]string{"fsm/rules/agents"}, nil, []string{
+			"fsm/model", "fsm/state", "fsm/rules/lookup", "fsm/rules/usage", "fsm/rules/plan",
+			"fsm/rules/notify", "internal/freemarker",
+		}, "what agents report needs no rules of other writes"},
+		{[]string{"fsm/rules/fleet"}, nil, []string{
+			"fsm/model", "fsm/state", "fsm/rules/lookup", "fsm/rules/usage", "fsm/rules/plan", "fsm/rules/notify",
+			"fsm/rules/agents", "fsm/rules/document", "fsm/rules/inventory", "internal/freemarker",
+		}, "questions about hosts need no rules of writes"},
+		{[]string{"fsm/rules/document"}, nil, []string{
+			"fsm/model", "fsm/state", "fsm/rules/lookup", "fsm/rules/usage", "fsm/rules/plan", "fsm/rules/notify",
+			"fsm/rules/agents", "internal/freemarker",
+		}, "documents are read, not written"},
+		{[]string{"fsm/rules/orchestrate"}, nil, []string{
+			"fsm/rules/agents", "fsm/rules/fleet", "fsm/rules/inventory", "fsm/rules/document", "fsm/model",
+			"internal/jsonschema", "fsm/state", "fsm/rules/lookup", "fsm/rules/usage", "fsm/rules/plan",
+			"fsm/rules/notify", "internal/freemarker",
+		}, "writes are functions over a Tx"},
+		{[]string{"fsm/rules/rulestest"}, nil, []string{"fsm", "internal/freemarker", "internal/jsonschema"},
+			"rules are tested without API, cluster or bus"},
+		{[]string{"api"}, []string{"api/client", "api/spec", "api/auth", "api/archive"}, []string{
+			"fsm/model", "fsm/state", "fsm/rules/lookup", "fsm/rules/usage", "fsm/rules/plan", "fsm/rules/notify",
+			"fsm/rules/account", "fsm/rules/agents", "fsm/rules/document", "fsm/rules/fleet", "fsm/rules/inventory",
+			"fsm/rules/gate", "fsm/rules/jobs", "fsm/rules/rollout", "fsm/rules/drift", "fsm/rules/orchestrate",
+			"internal/jsonschema", "internal/freemarker", "internal/limits", "fsm/model/ordered", "library",
+		}, apart},
+		{[]string{"api/archive"}, nil, []string{"fsm/model", "fsm/model/ordered"},
+			"server and client read the same archives"},
 		{[]string{"api/spec"}, nil, []string{"fsm/model", "fsm/model/ordered"}, "shapes on the wire"},
-		{[]string{"api/auth"}, nil, []string{"fsm/model", "api/spec", "internal/limits", "fsm/model/ordered"}, "the rules of rights are pure"},
-		{[]string{"api/client"}, nil, []string{"fsm/model", "api/spec", "api/archive", "fsm/model/ordered", "library"}, "the client carries no server code"},
+		{[]string{"api/auth"}, nil, []string{
+			"fsm/model", "api/spec", "internal/limits", "fsm/model/ordered",
+		}, "the rules of rights are pure"},
+		{[]string{"api/client"}, nil, []string{
+			"fsm/model", "api/spec", "api/archive", "fsm/model/ordered", "library",
+		}, "the client carries no server code"},
 		{[]string{"cluster"}, nil, []string{"fsm"}, apart},
 		{[]string{"cluster/storage"}, nil, nil, "what raft stores has no meaning to its storage"},
 		{[]string{"dispatch/wire"}, nil, nil, "both sides import the wire"},
-		{[]string{"dispatch/bus"}, []string{"dispatch/bus/rabbitauth"}, []string{"dispatch/wire"}, "both sides import the bus"},
-		{[]string{"dispatch/bus/rabbitauth"}, nil, []string{"dispatch/wire", "dispatch/bus", "internal/limits"}, "it knows no state"},
-		{[]string{"dispatch/hub"}, nil, []string{"dispatch/wire", "dispatch/bus", "internal/limits"}, "the hub knows no state"},
-		{[]string{"dispatch"}, []string{"dispatch/wire", "dispatch/bus", "dispatch/hub", "dispatch/provision"}, []string{"fsm", "internal/freemarker", "internal/limits"}, apart},
+		{[]string{"dispatch/bus"}, []string{"dispatch/bus/rabbitauth"},
+			[]string{"dispatch/wire"}, "both sides import the bus"},
+		{[]string{"dispatch/bus/rabbitauth"}, nil,
+			[]string{"dispatch/wire", "dispatch/bus", "internal/limits"}, "it knows no state"},
+		{[]string{"dispatch/hub"}, nil, []string{"dispatch/wire", "dispatch/bus", "internal/limits"},
+			"the hub knows no state"},
+		{[]string{"dispatch"}, []string{"dispatch/wire", "dispatch/bus", "dispatch/hub", "dispatch/provision"},
+			[]string{"fsm", "internal/freemarker", "internal/limits"}, apart},
 		{[]string{"dispatch/provision"}, nil, []string{"fsm", "drivers", "internal/freemarker"}, apart},
-		{[]string{"drivers"}, []string{"drivers/simulate"}, []string{"fsm/model"}, "a driver knows machines, and neither state nor bus"},
-		{[]string{"drivers/simulate"}, nil, []string{"drivers", "fsm/model", "agent", "dispatch/wire", "dispatch/bus"}, "a simulated machine is an agent"},
-		{[]string{"agent/standalone", "cmd/muster-agent"}, nil, []string{"agent", "dispatch/wire", "dispatch/bus", "api/archive", "fsm/model", "fsm/state", "fsm/rules/lookup", "fsm/rules/plan", "internal/jsonschema", "internal/freemarker", "internal/heap", "fsm/model/ordered"}, "without an orchestrator the agent plans, but has no API, cluster or rules of writes"},
-		{[]string{"agent/plugin"}, nil, []string{"agent", "dispatch/wire", "internal/jsonschema"}, "plugins have schemas like those of settings"},
-		{[]string{"agent"}, []string{"agent/agenttest", "agent/plugin", "agent/standalone"}, []string{"dispatch/wire", "dispatch/bus"}, "the agent carries no server code"},
-		{[]string{"cmd/muster/internal/cli"}, nil, []string{"api/archive", "api/client", "api/spec", "cluster", "fsm", "internal/freemarker", "fsm/model/ordered", "library"}, "client commands start no server"},
-		{[]string{"cmd/muster/internal/serve"}, nil, []string{"api", "cluster", "deploy", "dispatch", "drivers", "agent", "fsm", "internal", "library"}, "a server needs no client commands"},
+		{[]string{"drivers"}, []string{"drivers/simulate"}, []string{"fsm/model"},
+			"a driver knows machines, and neither state nor bus"},
+		{[]string{"drivers/simulate"}, nil, []string{"drivers", "fsm/model", "agent", "dispatch/wire", "dispatch/bus"},
+			"a simulated machine is an agent"},
+		{[]string{"agent/standalone", "cmd/muster-agent"}, nil, []string{
+			"agent", "dispatch/wire", "dispatch/bus", "api/archive", "fsm/model", "fsm/state", "fsm/rules/lookup",
+			"fsm/rules/plan", "internal/jsonschema", "internal/freemarker", "internal/heap", "fsm/model/ordered",
+		}, "without an orchestrator the agent plans, but has no API, cluster or rules of writes"},
+		{[]string{"agent/plugin"}, nil, []string{"agent", "dispatch/wire", "internal/jsonschema"},
+			"plugins have schemas like those of settings"},
+		{[]string{"agent"}, []string{"agent/agenttest", "agent/plugin", "agent/standalone"},
+			[]string{"dispatch/wire", "dispatch/bus"}, "the agent carries no server code"},
+		{[]string{"cmd/muster/internal/cli"}, nil, []string{
+			"api/archive", "api/client", "api/spec", "cluster", "fsm", "internal/freemarker", "fsm/model/ordered", "library",
+		}, "client commands start no server"},
+		{[]string{"cmd/muster/internal/serve"}, nil, []string{
+			"api", "cluster", "deploy", "dispatch", "drivers", "agent", "fsm", "internal", "library",
+		}, "a server needs no client commands"},
 	}
 }
 
@@ -90,10 +135,16 @@ func TestImportTable(t *testing.T) {
 			if !under(p, r.pkg...) || under(p, r.not...) {
 				continue
 			}
-			may := append(slices.Clone(r.may), "internal/atomicfile", "internal/osrelease", "internal/egress", "internal/limits", "internal/sdnotify", "fsm/seal") // import nothing of ours
-			may = append(may, "fsm/model/filetree")                                                                                                                // imports only the model
-			may = append(may, "internal/allow", "internal/collection", "internal/jsonschema", "internal/pattern", "internal/selector", "internal/typo")            // check strings and values
-			if strings.HasSuffix(p, "test") {                                                                                                                      // test helpers may ask for ports and wait
+			// import nothing of ours
+			may := append(slices.Clone(r.may), "internal/atomicfile", "internal/osrelease", "internal/egress",
+				"internal/limits", "internal/sdnotify", "fsm/seal")
+			// imports only the model
+			may = append(may, "fsm/model/filetree")
+			// check strings and values
+			may = append(may, "internal/allow", "internal/collection", "internal/jsonschema",
+				"internal/pattern", "internal/selector", "internal/typo")
+			// test helpers may ask for ports and wait
+			if strings.HasSuffix(p, "test") {
 				may = append(may, "internal/freeport", "internal/poll")
 			}
 			for _, d := range deps {
@@ -121,7 +172,8 @@ func TestImportTableKeepsRulesOutOfStateMachine(t *testing.T) {
 
 // The agent plans with fsm/state, but must not carry the database below it.
 func TestAgentHasNoDatabase(t *testing.T) {
-	if deps := dependencies(t)["cmd/muster-agent"]; !slices.Contains(deps, "fsm/state") || slices.Contains(deps, "fsm/state/disk") {
+	if deps := dependencies(t)["cmd/muster-agent"]; !slices.Contains(deps, "fsm/state") ||
+		slices.Contains(deps, "fsm/state/disk") {
 		t.Errorf("the agent depends on %v", deps)
 	}
 }

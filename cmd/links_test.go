@@ -59,8 +59,8 @@ func anchors(page string) (all []string) {
 	return all
 }
 
-// references returns what a file refers to, as paths below the root with optional anchors: the relative links of a Markdown page, and
-// in any file the pages that it names by their path.
+// references returns what a file refers to, as paths below the root with optional anchors: the relative links of a
+// Markdown page, and in any file the pages that it names by their path.
 func references(name, content string) (all []string) {
 	all = regexp.MustCompile(`\bdocs/[\w/-]+\.md(#[\w-]+)?`).FindAllString(content, -1)
 	if path.Ext(name) != ".md" {
@@ -84,7 +84,8 @@ func brokenLinks(t *testing.T, root fs.FS) (broken []string) {
 	for name, content := range files {
 		for _, reference := range references(name, content) {
 			target, anchor, _ := strings.Cut(reference, "#")
-			if _, err := fs.Stat(root, target); err != nil || (anchor != "" && !slices.Contains(anchors(files[target]), anchor)) {
+			if _, err := fs.Stat(root, target); err != nil ||
+				(anchor != "" && !slices.Contains(anchors(files[target]), anchor)) {
 				broken = append(broken, name+" -> "+reference)
 			}
 		}

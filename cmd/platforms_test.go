@@ -13,8 +13,9 @@ import (
 func TestCommandLineCompilesForOtherSystems(t *testing.T) {
 	for system, processor := range map[string]string{"darwin": "arm64", "windows": "amd64"} {
 		loaded, err := packages.Load(&packages.Config{
-			Mode: packages.NeedName | packages.NeedImports | packages.NeedDeps | packages.NeedSyntax | packages.NeedTypes | packages.NeedTypesSizes,
-			Env:  append(os.Environ(), "CGO_ENABLED=0", "GOOS="+system, "GOARCH="+processor),
+			Mode: packages.NeedName | packages.NeedImports | packages.NeedDeps | packages.NeedSyntax |
+				packages.NeedTypes | packages.NeedTypesSizes,
+			Env: append(os.Environ(), "CGO_ENABLED=0", "GOOS="+system, "GOARCH="+processor),
 		}, module+"cmd/muster")
 		if err != nil || len(loaded) != 1 {
 			t.Fatalf("%s: %d packages, %v", system, len(loaded), err)

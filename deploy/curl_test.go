@@ -22,7 +22,8 @@ func TestLineChecksScriptOfNodeWithUnknownCA(t *testing.T) {
 	for bus, want := range map[string]string{"amqps://a": "no package", "amqps://b": "has changed and was not run"} {
 		i.Bus = []string{bus}
 		line, err := i.Line(Enrollment{Token: "muster-enroll-1.abc"})
-		if out, code := shell("export no_proxy='*'\n" + line); err != nil || code != 1 || !strings.Contains(out, want) || strings.Count(out, "\n") != 1 {
+		if out, code := shell("export no_proxy='*'\n" + line); err != nil || code != 1 ||
+			!strings.Contains(out, want) || strings.Count(out, "\n") != 1 {
 			t.Errorf("want %q: status %d, %v: %s", want, code, err, out)
 		}
 	}

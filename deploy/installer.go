@@ -1,4 +1,5 @@
-// Package deploy serves the agent's installation script and packages. Its directory also holds what the packages are built from.
+// Package deploy serves the agent's installation script and packages. Its directory also holds what the packages are
+// built from.
 package deploy
 
 import (
@@ -34,7 +35,8 @@ type Installer struct {
 	Dir  string   // directory of the agent's packages, with the file SHA256SUMS
 	Node string   // URL below which machines find /agent/
 	Bus  []string // URLs of the bus
-	// Hubs says that Bus lists the hubs of the current members. The script then asks for them, so that it stays the same when members change.
+	// Hubs says that Bus lists the hubs of the current members. The script then asks for them, so that it stays the same
+	// when members change.
 	Hubs bool
 }
 
@@ -70,7 +72,8 @@ func (i Installer) Script() (string, error) {
 		"@SYSTEMD@\n", systemdUnit, "@OPENRC@\n", openRCScript, "@SYSV@\n", sysVScript).Replace(script), nil
 }
 
-// Enrollment says how a machine joins: with the text of an enrollment token, or else with the agent's settings discover and trust.
+// Enrollment says how a machine joins: with the text of an enrollment token, or else with the agent's settings discover
+// and trust.
 type Enrollment struct{ Token, Discover, Trust string }
 
 // Line returns the shell command that downloads the script, checks it and runs it.
@@ -103,7 +106,8 @@ func (i Installer) ServeHTTP(w http.ResponseWriter, r *http.Request) {
 		w.Header().Set("Allow", "GET, HEAD")
 		http.Error(w, "use GET", http.StatusMethodNotAllowed)
 	case err != nil:
-		http.Error(w, "the Host header or a configured address is invalid", http.StatusBadRequest) // without the address: a shell may be reading
+		// Without the address: a shell may be reading.
+		http.Error(w, "the Host header or a configured address is invalid", http.StatusBadRequest)
 	case name == "install.sh":
 		fmt.Fprint(w, text)
 	case name == "bus":
@@ -111,9 +115,11 @@ func (i Installer) ServeHTTP(w http.ResponseWriter, r *http.Request) {
 	case name == "SHA256SUMS":
 		fmt.Fprint(w, i.checksums())
 	case strings.Contains(i.checksums(), "  "+name+"\n"):
-		_ = http.NewResponseController(w).SetWriteDeadline(time.Now().Add(downloadTimeout)) // else the server's deadline stays
+		// Else the server's deadline stays.
+		_ = http.NewResponseController(w).SetWriteDeadline(time.Now().Add(downloadTimeout))
 		http.ServeFile(w, r, filepath.Join(i.Dir, name))
 	default:
-		http.Error(w, "no such file: there are /agent/install.sh and the files that /agent/SHA256SUMS lists", http.StatusNotFound)
+		http.Error(w, "no such file: there are /agent/install.sh and the files that /agent/SHA256SUMS lists",
+			http.StatusNotFound)
 	}
 }

@@ -33,10 +33,16 @@ func TestTruncatedScriptRunsNothing(t *testing.T) {
 
 func TestScriptRefusesWrongOptions(t *testing.T) {
 	for args, want := range map[string]string{
-		"--bus http://a": "--bus: give", `--bus=amqps://a"b`: "--bus: give", "--name a/b": "--name: give", "--wait 1m": "--wait: give",
-		"--bus amqps://[::1]:5671/%2f --name": "--name needs a value", "--token=secret": "unknown option --token;", "secret": "only options",
+		"--bus http://a":                      "--bus: give",
+		`--bus=amqps://a"b`:                   "--bus: give",
+		"--name a/b":                          "--name: give",
+		"--wait 1m":                           "--wait: give",
+		"--bus amqps://[::1]:5671/%2f --name": "--name needs a value",
+		"--token=secret":                      "unknown option --token;",
+		"secret":                              "only options",
 	} {
-		if out, code := shell(script, strings.Fields(args)...); code != 64 || !strings.Contains(out, want) || strings.Contains(out, "secret") {
+		if out, code := shell(script, strings.Fields(args)...); code != 64 ||
+			!strings.Contains(out, want) || strings.Contains(out, "secret") {
 			t.Errorf("%s: status %d: %s", args, code, out)
 		}
 	}
@@ -44,12 +50,24 @@ func TestScriptRefusesWrongOptions(t *testing.T) {
 
 func TestOnlyListedFilesAreServed(t *testing.T) {
 	i := Installer{Dir: t.TempDir(), Node: "http://a"}
-	for name, text := range map[string]string{"a.deb": "a", "key": "k", "SHA256SUMS": fmt.Sprintf("%064d  a.deb\n%064d  ./key\n'; injected\n", 0, 0)} {
+	for name, text := range map[string]string{
+		"a.deb":      "a",
+		"key":        "k",
+		"SHA256SUMS": fmt.Sprintf("%064d  a.deb\n%064d  ./key\n'; injected\n", 0, 0),
+	} {
 		if err := os.WriteFile(filepath.Join(i.Dir, name), []byte(text), 0o600); err != nil {
 			t.Fatal(err)
 		}
 	}
-	for name, want := range map[string]int{"a.deb": 200, "install.sh": 200, "SHA256SUMS": 200, "key": 404, "./key": 404, "": 404, "..%2f..%2fetc/passwd": 404} {
+	for name, want := range map[string]int{
+		"a.deb":                200,
+		"install.sh":           200,
+		"SHA256SUMS":           200,
+		"key":                  404,
+		"./key":                404,
+		"":                     404,
+		"..%2f..%2fetc/passwd": 404,
+	} {
 		w := httptest.NewRecorder()
 		i.ServeHTTP(w, httptest.NewRequest(http.MethodGet, "/agent/"+name, nil))
 		if w.Code != want || strings.Contains(w.Body.String(), "injected") {

@@ -18,7 +18,8 @@ import (
 	"github.com/muster-hq/muster/fsm/state"
 )
 
-// Binaries reads the agent's binaries from a directory of this node. They are not part of the state. It is safe for concurrent use.
+// Binaries reads the agent's binaries from a directory of this node. They are not part of the state. It is safe for
+// concurrent use.
 type Binaries struct {
 	dir string
 
@@ -38,13 +39,16 @@ func NewBinaries(dir string) *Binaries { return &Binaries{dir: dir, hashed: map[
 func (b *Binaries) Find(architecture string) (version, digest string, err error) {
 	f, h, err := b.open(architecture)
 	if err != nil {
-		return "", "", model.Errorf(model.Conflict, "this node has no agent for the host's processor %q: install the server's package on all nodes, or name the directory of the binaries with --agent-packages", architecture)
+		return "", "", model.Errorf(model.Conflict, "this node has no agent for the host's processor %q: "+
+			"install the server's package on all nodes, or name the directory of the binaries with --agent-packages",
+			architecture)
 	}
 	defer f.Close()
 	text, err := os.ReadFile(filepath.Join(b.dir, "VERSION"))
 	words := strings.Fields(string(text))
 	if err != nil || len(words) != 1 {
-		return "", "", model.Errorf(model.Conflict, "the version of this node's agent is unknown: write it to the file VERSION in the directory of --agent-packages")
+		return "", "", model.Errorf(model.Conflict,
+			"the version of this node's agent is unknown: write it to the file VERSION in the directory of --agent-packages")
 	}
 	return words[0], h.digest, nil
 }
@@ -94,8 +98,11 @@ func (b *Binaries) part(u wire.Upgrade, offset int64) (wire.Content, error) {
 	return wire.Content{Digest: u.Digest, Offset: offset, Size: h.Size(), Data: data}, err
 }
 
-// answerUpgrade answers a request for the binary that a change upgrades the agent to. It returns false for other requests.
-func (d *Dispatcher) answerUpgrade(r state.Reader, c *model.Change, missing []wire.Missing, answer *wire.Contents) bool {
+// answerUpgrade answers a request for the binary that a change upgrades the agent to. It returns false for other
+// requests.
+func (d *Dispatcher) answerUpgrade(
+	r state.Reader, c *model.Change, missing []wire.Missing, answer *wire.Contents,
+) bool {
 	if len(missing) != 1 || len(c.Catalogs) != 1 || c.Catalogs[0].Tasks != 1 {
 		return false
 	}
@@ -108,7 +115,8 @@ func (d *Dispatcher) answerUpgrade(r state.Reader, c *model.Change, missing []wi
 			answer.Contents = []wire.Content{part}
 		} else {
 			d.log.Debug("the binary of an upgrade is not available", "agent", answer.Agent, "error", err)
-			answer.Closed = "the leading node does not have this binary of version " + u.Version + ": give all nodes the same agent packages, then order the upgrade again"
+			answer.Closed = "the leading node does not have this binary of version " + u.Version +
+				": give all nodes the same agent packages, then order the upgrade again"
 		}
 		return true
 	}

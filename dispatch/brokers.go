@@ -28,8 +28,8 @@ type brokerFault struct {
 	began  time.Time // when this fault began, which may have followed another
 }
 
-// report records the result of an attempt to use a broker. Only a confirmed message, with fault "", ends a problem: a blocked broker accepts
-// new connections.
+// report records the result of an attempt to use a broker. Only a confirmed message, with fault "", ends a problem: a
+// blocked broker accepts new connections.
 func (b *brokerHealth) report(hub string, fault model.BrokerFault, detail string) {
 	b.mu.Lock()
 	defer b.mu.Unlock()
@@ -44,8 +44,8 @@ func (b *brokerHealth) report(hub string, fault model.BrokerFault, detail string
 	}
 }
 
-// condition returns the row for the present state of the hubs. A problem counts once it has lasted for grace, so that a restart of a node
-// is none. What is not known yet stays as the previous leader found it.
+// condition returns the row for the present state of the hubs. A problem counts once it has lasted for grace, so that a
+// restart of a node is none. What is not known yet stays as the previous leader found it.
 func (b *brokerHealth) condition(hubs []Hub, old model.BusRow, grace time.Duration) model.BusRow {
 	b.mu.Lock()
 	defer b.mu.Unlock()
@@ -54,10 +54,18 @@ func (b *brokerHealth) condition(hubs []Hub, old model.BusRow, grace time.Durati
 		before := slices.IndexFunc(old.Problems, func(p model.BrokerProblem) bool { return p.Name == h.Name })
 		f, known := b.known[h.Name]
 		switch {
-		case before >= 0 && (!known || f.fault == old.Problems[before].Fault || (f.fault != "" && time.Since(f.began) < grace)):
+		case before >= 0 &&
+			(!known || f.fault == old.Problems[before].Fault || (f.fault != "" && time.Since(f.began) < grace)):
 			now.Problems = append(now.Problems, old.Problems[before])
 		case f.fault != "" && (before >= 0 || time.Since(f.since) >= grace):
-			p := model.BrokerProblem{Name: h.Name, Broker: h.Title, Remedy: h.Remedy, Fault: f.fault, Detail: f.detail, Since: f.since.UTC()}
+			p := model.BrokerProblem{
+				Name:   h.Name,
+				Broker: h.Title,
+				Remedy: h.Remedy,
+				Fault:  f.fault,
+				Detail: f.detail,
+				Since:  f.since.UTC(),
+			}
 			if before >= 0 {
 				p.Since = old.Problems[before].Since
 			}
@@ -99,11 +107,14 @@ func (d *Dispatcher) recordBrokers(ctx context.Context) {
 // logBrokers logs each broker whose fault is new, and each that has none any more.
 func (d *Dispatcher) logBrokers(old, now model.BusRow) {
 	has := func(in model.BusRow, p model.BrokerProblem, sameFault bool) bool {
-		return slices.ContainsFunc(in.Problems, func(q model.BrokerProblem) bool { return q.Name == p.Name && (!sameFault || q.Fault == p.Fault) })
+		return slices.ContainsFunc(in.Problems, func(q model.BrokerProblem) bool {
+			return q.Name == p.Name && (!sameFault || q.Fault == p.Fault)
+		})
 	}
 	for _, p := range now.Problems {
 		if !has(old, p, true) {
-			d.log.Warn("a broker does not work", "hub", p.Name, "broker", p.Broker, "fault", p.Fault, "detail", p.Detail, "since", p.Since)
+			d.log.Warn("a broker does not work", "hub", p.Name, "broker", p.Broker,
+				"fault", p.Fault, "detail", p.Detail, "since", p.Since)
 		}
 	}
 	for _, p := range old.Problems {
@@ -116,8 +127,8 @@ func (d *Dispatcher) logBrokers(old, now model.BusRow) {
 // probeKey is the routing key of messages that only test whether a broker accepts messages. No queue has it.
 const probeKey = "probe"
 
-// probe publishes a message at once and then at each interval, since RabbitMQ reports that it is blocked only to those who publish. It
-// returns when ctx ends.
+// probe publishes a message at once and then at each interval, since RabbitMQ reports that it is blocked only to those
+// who publish. It returns when ctx ends.
 func (d *Dispatcher) probe(ctx context.Context, l *link) error {
 	ticker := time.NewTicker(d.cfg.ProbeInterval)
 	defer ticker.Stop()
@@ -149,7 +160,8 @@ func (d *Dispatcher) probe(ctx context.Context, l *link) error {
 	}
 }
 
-// reportProbe records whether a broker confirmed a message. The end of a connection is reported elsewhere, with its cause.
+// reportProbe records whether a broker confirmed a message. The end of a connection is reported elsewhere, with its
+// cause.
 func (d *Dispatcher) reportProbe(ctx context.Context, l *link, confirmed bool) {
 	reason, blocked := l.session.Blocked()
 	switch {

@@ -42,7 +42,8 @@ func TestCancelOfSentChange(t *testing.T) {
 	id := r.queueChange(a, 3)
 	second := r.queueChange(a, 1)
 	o, _ := a.nextOrder(ds)
-	a.send(s, wire.KindResult, bus.TopicReply, oneStep(o.ID, 1, wire.StepResult{Step: 0, Status: wire.StatusOK, Changed: true}))
+	a.send(s, wire.KindResult, bus.TopicReply,
+		oneStep(o.ID, 1, wire.StepResult{Step: 0, Status: wire.StatusOK, Changed: true}))
 	a.waitForReceipt(ds, 1)
 	r.cancel(id)
 	r.cancel(id) // has no further effect
@@ -56,12 +57,16 @@ func TestCancelOfSentChange(t *testing.T) {
 		t.Errorf("before the agent has answered: %+v", c)
 	}
 	for n, step := range []int{1, 2} {
-		a.send(s, wire.KindResult, bus.TopicReply, oneStep(o.ID, uint64(n+2), wire.StepResult{Step: step, Status: wire.StatusSkipped,
-			Error: "canceled: it had not started"}))
+		a.send(s, wire.KindResult, bus.TopicReply, oneStep(o.ID, uint64(n+2), wire.StepResult{
+			Step:   step,
+			Status: wire.StatusSkipped,
+			Error:  "canceled: it had not started",
+		}))
 	}
 	a.waitForReceipt(ds, 3)
 	c := r.getChange(id)
-	if !c.Done || c.Tasks[0].Status != model.TaskOK || c.Tasks[1].Status != model.TaskError || !strings.HasPrefix(c.Tasks[2].Error, "canceled") {
+	if !c.Done || c.Tasks[0].Status != model.TaskOK || c.Tasks[1].Status != model.TaskError ||
+		!strings.HasPrefix(c.Tasks[2].Error, "canceled") {
 		t.Errorf("after the agent has answered: %+v", c)
 	}
 	poll.Until(r.t, "an order for the next change", func() bool { return r.getChange(second).Order != "" })

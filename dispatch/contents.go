@@ -27,7 +27,8 @@ func digestsOf(r state.Reader, c *model.Change) iter.Seq[string] {
 	}
 }
 
-// smallContents returns the contents of a change to be sent with its order, or nil if they are larger than wire.MaxIncluded together.
+// smallContents returns the contents of a change to be sent with its order, or nil if they are larger than
+// wire.MaxIncluded together.
 func smallContents(r state.Reader, c *model.Change) ([]wire.Content, error) {
 	var out []wire.Content
 	size := 0
@@ -82,7 +83,8 @@ func (d *Dispatcher) onFetch(ctx context.Context, l *link, data []byte) error {
 	return nil
 }
 
-// answerFetch adds as many of the missing contents as fit into one message. It returns false if the change does not need one of them.
+// answerFetch adds as many of the missing contents as fit into one message. It returns false if the change does not
+// need one of them.
 func answerFetch(r state.Reader, c *model.Change, missing []wire.Missing, answer *wire.Contents) bool {
 	needed := map[string]bool{}
 	for digest := range digestsOf(r, c) {
@@ -105,7 +107,12 @@ func answerFetch(r state.Reader, c *model.Change, missing []wire.Missing, answer
 			}
 		}
 		room -= len(part)
-		answer.Contents = append(answer.Contents, wire.Content{Digest: m.Digest, Offset: m.Offset, Size: int64(len(content)), Data: part})
+		answer.Contents = append(answer.Contents, wire.Content{
+			Digest: m.Digest,
+			Offset: m.Offset,
+			Size:   int64(len(content)),
+			Data:   part,
+		})
 	}
 	return true
 }

@@ -13,7 +13,8 @@ import (
 	"github.com/muster-hq/muster/fsm/state"
 )
 
-// TestLargeFilesAreSentOnRequest fetches the contents of an order in parts, and tries to get those of another organization.
+// TestLargeFilesAreSentOnRequest fetches the contents of an order in parts, and tries to get those of another
+// organization.
 func TestLargeFilesAreSentOnRequest(t *testing.T) {
 	t.Parallel()
 	r := newRig(t)
@@ -25,7 +26,13 @@ func TestLargeFilesAreSentOnRequest(t *testing.T) {
 	row, _ := state.Get[model.Agent](r.db.Local(), a.id)
 	r.update(func(tx *state.Tx) error {
 		d := plan.Draft{Description: "large", Contents: map[int][]byte{0: large}}
-		d.Tasks = []model.Task{{Description: "write", Status: model.TaskPending, Collection: "files", Resource: "/x", Verb: plan.VerbApply}}
+		d.Tasks = []model.Task{{
+			Description: "write",
+			Status:      model.TaskPending,
+			Collection:  "files",
+			Resource:    "/x",
+			Verb:        plan.VerbApply,
+		}}
 		_, err := orchestrate.QueueChange(tx, row.HostID, d)
 		return err
 	})

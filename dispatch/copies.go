@@ -7,9 +7,10 @@ import (
 	"github.com/muster-hq/muster/dispatch/wire"
 )
 
-// connection is a recent connection of an agent, as its heartbeats show it. An agent has one connection at a time. So if two
-// connections of an agent are used at the same time, there are two agents with the same identity: somebody has copied the state
-// directory. Heartbeats from before a restart, which arrive late from another hub, arrive faster or slower than they were sent.
+// connection is a recent connection of an agent, as its heartbeats show it. An agent has one connection at a time. So
+// if two connections of an agent are used at the same time, there are two agents with the same identity: somebody has
+// copied the state directory. Heartbeats from before a restart, which arrive late from another hub, arrive faster or
+// slower than they were sent.
 type connection struct {
 	opened time.Time     // by the agent's clock; only compared for equality
 	first  time.Time     // arrival of the first heartbeat
@@ -46,7 +47,8 @@ func addHeartbeat(all []connection, hb wire.Presence, heartbeat time.Duration, n
 	return all
 }
 
-// overlap returns the longest time for which two of the connections were both in use. since returns when the use of one began.
+// overlap returns the longest time for which two of the connections were both in use. since returns when the use of one
+// began.
 func overlap(all []connection, since func(c connection) time.Time) time.Duration {
 	var longest time.Duration
 	for i, a := range all {

@@ -26,15 +26,31 @@ func TestCopiesAreToldFromRestarts(t *testing.T) {
 		heartbeats    []arrival
 		copied, maybe bool
 	}{
-		"one connection":                     {every(1, 0, 300, 0), false, false},
-		"a restart":                          {append(every(1, 0, 100, 0), every(2, 101, 300, 0)...), false, false},
-		"many restarts":                      {append(append(every(1, 0, 20, 0), every(2, 21, 30, 0)...), every(3, 32, 90, 0)...), false, false},
-		"a copy that starts later":           {append(every(1, 0, 300, 0), every(2, 253, 300, 0)...), true, true},
-		"a copy that has just started":       {append(every(1, 0, 300, 0), every(2, 283, 300, 0)...), false, true},
-		"a copy that has stopped":            {append(every(1, 0, 300, 0), every(2, 153, 250, 0)...), false, false},
-		"a hub that returns with old ones":   {append(every(2, 101, 300, 0), arrival{1, 60, 290}, arrival{1, 70, 290}, arrival{1, 80, 291}, arrival{1, 90, 291}), false, false},
-		"a heartbeat that is repeated":       {append(every(2, 101, 300, 0), arrival{1, 90, 270}, arrival{1, 90, 280}, arrival{1, 90, 299}), false, false},
-		"three copies":                       {append(append(every(1, 0, 300, 0), every(2, 203, 300, 0)...), every(3, 207, 300, 0)...), true, true},
+		"one connection": {every(1, 0, 300, 0), false, false},
+		"a restart":      {append(every(1, 0, 100, 0), every(2, 101, 300, 0)...), false, false},
+		"many restarts": {
+			append(append(every(1, 0, 20, 0), every(2, 21, 30, 0)...), every(3, 32, 90, 0)...),
+			false,
+			false,
+		},
+		"a copy that starts later":     {append(every(1, 0, 300, 0), every(2, 253, 300, 0)...), true, true},
+		"a copy that has just started": {append(every(1, 0, 300, 0), every(2, 283, 300, 0)...), false, true},
+		"a copy that has stopped":      {append(every(1, 0, 300, 0), every(2, 153, 250, 0)...), false, false},
+		"a hub that returns with old ones": {
+			append(every(2, 101, 300, 0), arrival{1, 60, 290}, arrival{1, 70, 290}, arrival{1, 80, 291}, arrival{1, 90, 291}),
+			false,
+			false,
+		},
+		"a heartbeat that is repeated": {
+			append(every(2, 101, 300, 0), arrival{1, 90, 270}, arrival{1, 90, 280}, arrival{1, 90, 299}),
+			false,
+			false,
+		},
+		"three copies": {
+			append(append(every(1, 0, 300, 0), every(2, 203, 300, 0)...), every(3, 207, 300, 0)...),
+			true,
+			true,
+		},
 		"the other hub was slow, by seconds": {append(every(1, 0, 100, 4), every(2, 101, 110, 0)...), false, false},
 	} {
 		t.Run(name, func(t *testing.T) {

@@ -22,7 +22,16 @@ import (
 func copyMachine(m *machine) *machine {
 	t := m.r.t
 	t.Helper()
-	c := &machine{r: m.r, dir: t.TempDir(), id: m.id, host: m.host, heartbeat: m.heartbeat, runCount: map[string]int{}, blocked: map[string]chan struct{}{}, started: map[string]bool{}}
+	c := &machine{
+		r:         m.r,
+		dir:       t.TempDir(),
+		id:        m.id,
+		host:      m.host,
+		heartbeat: m.heartbeat,
+		runCount:  map[string]int{},
+		blocked:   map[string]chan struct{}{},
+		started:   map[string]bool{},
+	}
 	if err := os.CopyFS(c.dir, os.DirFS(m.dir)); err != nil {
 		t.Fatal(err)
 	}
@@ -35,8 +44,17 @@ func (m *machine) enrollAgain(token wire.EnrollToken) {
 	t.Helper()
 	ctx, cancel := context.WithTimeout(m.r.ctx, within)
 	defer cancel()
-	o := agent.EnrollOptions{Log: slog.New(slog.DiscardHandler), URLs: []string{"amqp://" + m.r.addr}, NetDial: m.r.dial, Token: token, Name: "web1"}
-	for _, enroll := range []func(context.Context, *agent.State, agent.EnrollOptions) error{agent.LeaveIfDeleted, agent.Enroll} {
+	o := agent.EnrollOptions{
+		Log:     slog.New(slog.DiscardHandler),
+		URLs:    []string{"amqp://" + m.r.addr},
+		NetDial: m.r.dial,
+		Token:   token,
+		Name:    "web1",
+	}
+	for _, enroll := range []func(context.Context, *agent.State, agent.EnrollOptions) error{
+		agent.LeaveIfDeleted,
+		agent.Enroll,
+	} {
 		st, err := agent.OpenState(m.dir)
 		if err != nil {
 			t.Fatal(err)
@@ -75,7 +93,8 @@ func TestCopiedAgentGetsNoOrders(t *testing.T) {
 		c.stop()
 		m.waitDone(change)
 		if copied() || waits() != "" || m.runs("once") != 1 || c.runs("once") != 0 {
-			t.Errorf("the change ran %d times, and %d times on the copy that was stopped; the host waits for %q", m.runs("once"), c.runs("once"), waits())
+			t.Errorf("the change ran %d times, and %d times on the copy that was stopped; the host waits for %q",
+				m.runs("once"), c.runs("once"), waits())
 		}
 
 		c.start()
@@ -95,7 +114,8 @@ func TestCopiedAgentGetsNoOrders(t *testing.T) {
 			t.Error("the copied key is still accepted")
 		}
 		if m.runs("separated") != 1 || c.runs("separated") != 0 {
-			t.Errorf("after the separation the change ran %d times, and %d times on the copy", m.runs("separated"), c.runs("separated"))
+			t.Errorf("after the separation the change ran %d times, and %d times on the copy",
+				m.runs("separated"), c.runs("separated"))
 		}
 	})
 }

@@ -49,19 +49,33 @@ func (d *Dispatcher) onDiscovery(ctx context.Context, l *link, row *model.Discov
 	return d.answerEnroll(ctx, l, row.OrgID, e, agent, err)
 }
 
-// admit returns the agent of a machine that was accepted, or why it is not. It puts an undecided machine on the waiting list.
-func (d *Dispatcher) admit(ctx context.Context, row *model.DiscoveryRow, e wire.Enroll, from netip.Addr) (*model.Agent, error) {
+// admit returns the agent of a machine that was accepted, or why it is not. It puts an undecided machine on the waiting
+// list.
+func (d *Dispatcher) admit(
+	ctx context.Context, row *model.DiscoveryRow, e wire.Enroll, from netip.Addr,
+) (*model.Agent, error) {
 	view := d.cfg.Store.Local()
 	now := time.Now()
 	if a, ok := state.Get[model.Agent](view, e.Agent); ok {
 		if a.OrgID == row.OrgID && a.TokenID == row.TokenID {
 			return a, nil
 		}
-		return nil, model.Errorf(model.Conflict, "this agent is enrolled elsewhere: restore its former settings, or empty its state directory")
+		return nil, model.Errorf(model.Conflict,
+			"this agent is enrolled elsewhere: restore its former settings, or empty its state directory")
 	}
 	c := orchestrate.Candidate{
-		Code: wire.Code(e.Key), EnvID: row.EnvID, Name: e.Name, Address: from, Since: now, Seen: now, Facts: e.Facts, Inventory: e.Inventory,
-		AgentID: e.Agent, PublicKey: e.Key, SealingKey: e.SealingKey, Trusted: model.OrgPublicKeys{Generation: e.Trusted.Generation, Signing: e.Trusted.Signing},
+		Code:       wire.Code(e.Key),
+		EnvID:      row.EnvID,
+		Name:       e.Name,
+		Address:    from,
+		Since:      now,
+		Seen:       now,
+		Facts:      e.Facts,
+		Inventory:  e.Inventory,
+		AgentID:    e.Agent,
+		PublicKey:  e.Key,
+		SealingKey: e.SealingKey,
+		Trusted:    model.OrgPublicKeys{Generation: e.Trusted.Generation, Signing: e.Trusted.Signing},
 	}
 	switch err := c.Trim(); {
 	case err != nil:
@@ -85,7 +99,8 @@ func (d *Dispatcher) admit(ctx context.Context, row *model.DiscoveryRow, e wire.
 		return err
 	})
 	if err != nil {
-		d.log.Log(ctx, d.levelFor(row.TokenID), "a rule could not accept a machine", "discovery", row.Name, "code", c.Code, "error", err)
+		d.log.Log(ctx, d.levelFor(row.TokenID), "a rule could not accept a machine",
+			"discovery", row.Name, "code", c.Code, "error", err)
 		return nil, notYetError(full)
 	}
 	return a, nil

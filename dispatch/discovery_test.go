@@ -28,7 +28,8 @@ func (r *rig) startDiscovery(networks ...string) wire.EnrollToken {
 	token.Key = r.keys.Signing
 	r.update(func(tx *state.Tx) error {
 		env, _ := state.Get[model.EnvironmentRow](tx, r.env)
-		return errors.Join(orchestrate.StartDiscovery(tx, env, "acme/prod", token.ID, token.PrivateKey().Public().(ed25519.PublicKey)),
+		return errors.Join(orchestrate.StartDiscovery(tx, env, "acme/prod", token.ID,
+			token.PrivateKey().Public().(ed25519.PublicKey)),
 			orchestrate.SetAutoAccept(tx, r.env, networks))
 	})
 	return token
@@ -53,10 +54,20 @@ func (r *rig) discover(name, trust string) *candidate {
 	ctx, cancel := context.WithCancel(r.ctx)
 	var wg sync.WaitGroup
 	wg.Go(func() {
-		c.done <- agent.Discover(ctx, st, agent.EnrollOptions{Log: slog.New(slog.DiscardHandler), URLs: []string{"amqp://" + r.addr}, Name: name},
-			agent.Discovery{Name: "acme/prod", Trust: trust, Interval: 200 * time.Millisecond, Waiting: func(status string) { c.status.Store(status) }})
+		c.done <- agent.Discover(ctx, st,
+			agent.EnrollOptions{Log: slog.New(slog.DiscardHandler), URLs: []string{"amqp://" + r.addr}, Name: name},
+			agent.Discovery{
+				Name:     "acme/prod",
+				Trust:    trust,
+				Interval: 200 * time.Millisecond,
+				Waiting:  func(status string) { c.status.Store(status) },
+			})
 	})
-	r.t.Cleanup(func() { cancel(); wg.Wait(); st.Close() })
+	r.t.Cleanup(func() {
+		cancel()
+		wg.Wait()
+		st.Close()
+	})
 	return c
 }
 
@@ -89,7 +100,10 @@ func (c *candidate) becomes(host string) {
 
 func (r *rig) accept(c orchestrate.Candidate, host string) {
 	r.t.Helper()
-	r.update(func(tx *state.Tx) error { _, err := orchestrate.AcceptMachine(tx, c, host); return err })
+	r.update(func(tx *state.Tx) error {
+		_, err := orchestrate.AcceptMachine(tx, c, host)
+		return err
+	})
 }
 
 func TestPendingMachineOutlastsLeaderAndRotationUntilItIsAccepted(t *testing.T) {
@@ -181,7 +195,11 @@ func floodWithPendingKeys(t *testing.T, keys int) {
 	flood := func(n int) {
 		for range n {
 			a := r.newAgent()
-			body, err := wire.SignEnroll(discovery, a.key, wire.Enroll{Name: a.id, SealingKey: sealing, ReplyTo: bus.EnrollReplyQueue(discovery.ID, a.id)})
+			body, err := wire.SignEnroll(discovery, a.key, wire.Enroll{
+				Name:       a.id,
+				SealingKey: sealing,
+				ReplyTo:    bus.EnrollReplyQueue(discovery.ID, a.id),
+			})
 			if err == nil {
 				err = s.Publish(r.ctx, bus.ExchangeEnroll, bus.KeyEnroll, false, body)
 			}

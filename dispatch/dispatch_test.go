@@ -16,7 +16,8 @@ func TestOrdersAndReplies(t *testing.T) {
 	t.Parallel()
 	r := newRig(t)
 	a := r.newAgent()
-	if w, no := a.enroll(r.newToken(0), "web1"); no != "" || w.Host != "web1" || w.Organization != "acme" || w.Environment != "prod" {
+	if w, no := a.enroll(r.newToken(0), "web1"); no != "" || w.Host != "web1" ||
+		w.Organization != "acme" || w.Environment != "prod" {
 		t.Fatalf("welcome %+v, refusal %q", w, no)
 	}
 	s, ds := a.connect()
@@ -30,7 +31,8 @@ func TestOrdersAndReplies(t *testing.T) {
 	if o.Agent != a.id || o.Steps() != 2 || o.Sequence != 1 || o.Term != 1 {
 		t.Fatalf("order %+v", o)
 	}
-	a.send(s, wire.KindResult, bus.TopicReply, oneStep(o.ID, 1, wire.StepResult{Step: 0, Status: wire.StatusOK, Changed: true}))
+	a.send(s, wire.KindResult, bus.TopicReply,
+		oneStep(o.ID, 1, wire.StepResult{Step: 0, Status: wire.StatusOK, Changed: true}))
 	a.waitForReceipt(ds, 1)
 	if c := r.getChange(first); c.Done || c.Tasks[0].Status != model.TaskOK || c.Tasks[1].Status != model.TaskPending {
 		t.Fatalf("after the first reply: %+v", c)

@@ -12,9 +12,12 @@ const (
 	maxDiverted = 1000 // routing keys; each takes one of the 2,047 channels of a connection
 )
 
-// divert gives a routing key whose agent sends too much a queue of its own for a while, and passes its messages to take. In a shared
-// queue of RabbitMQ the others would wait until the excess is delivered and dropped. divert does not block.
-func (d *Dispatcher) divert(ctx context.Context, l *link, m bus.Delivery, take func(context.Context, bus.Delivery) bool) {
+// divert gives a routing key whose agent sends too much a queue of its own for a while, and passes its messages to
+// take. In a shared queue of RabbitMQ the others would wait until the excess is delivered and dropped. divert does not
+// block.
+func (d *Dispatcher) divert(
+	ctx context.Context, l *link, m bus.Delivery, take func(context.Context, bus.Delivery) bool,
+) {
 	if _, _, ok := bus.ParseRoutingKey(m.Key); !ok || !l.session.CanDivert() {
 		return
 	}
@@ -27,7 +30,8 @@ func (d *Dispatcher) divert(ctx context.Context, l *link, m bus.Delivery, take f
 		defer cancel()
 		deliveries, err := bus.Divert(period, l.session, m.Key)
 		if err != nil {
-			d.log.Log(ctx, d.levelFor(m.Key), "the messages of an agent that sends too much stay in the shared queue", "error", err)
+			d.log.Log(ctx, d.levelFor(m.Key),
+				"the messages of an agent that sends too much stay in the shared queue", "error", err)
 			return nil
 		}
 		for m := range deliveries {

@@ -45,13 +45,16 @@ const minNativeBytes = 32 << 10
 
 func newAnswerQueues() *answerQueues {
 	return &answerQueues{
-		nativeRequests: limits.NewRates(1./15, 60), nativeBytes: limits.NewRates(2<<10, 4<<20),
-		wake: make(chan struct{}, 1), batches: map[string][]*answerBatch{}, queued: map[answerKey]bool{},
+		nativeRequests: limits.NewRates(1./15, 60),
+		nativeBytes:    limits.NewRates(2<<10, 4<<20),
+		wake:           make(chan struct{}, 1),
+		batches:        map[string][]*answerBatch{},
+		queued:         map[answerKey]bool{},
 	}
 }
 
-// add queues a response. If the organization has a backlog, it returns a channel on which the caller should wait before it takes the
-// next message. Otherwise it returns nil.
+// add queues a response. If the organization has a backlog, it returns a channel on which the caller should wait before
+// it takes the next message. Otherwise it returns nil.
 func (q *answerQueues) add(orgID string, a inventory.Answer) (backlog <-chan struct{}) {
 	q.mu.Lock()
 	defer q.mu.Unlock()
@@ -125,7 +128,8 @@ func (d *Dispatcher) followFacts(ctx context.Context, orgID string, answers []in
 	if len(hosts) == 0 {
 		return
 	}
-	if err := orchestrate.FollowFacts(ctx, d.cfg.Store, d.cfg.Store.Local(), orgID, hosts); err != nil && !affectsAllHosts(ctx, err) {
+	if err := orchestrate.FollowFacts(ctx, d.cfg.Store, d.cfg.Store.Local(), orgID, hosts); err != nil &&
+		!affectsAllHosts(ctx, err) {
 		d.log.Warn("the roles of hosts cannot follow their facts", "organization", orgID, "error", err)
 	}
 }
@@ -134,22 +138,25 @@ func (d *Dispatcher) followFacts(ctx context.Context, orgID string, answers []in
 func (d *Dispatcher) recordAnswers(ctx context.Context, orgID string, answers []inventory.Answer) {
 	view := d.cfg.Store.Local()
 	room := orchestrate.Room(view, orgID)
-	err := d.cfg.Store.Update(ctx, func(tx *state.Tx) error { return inventory.Record(tx, orgID, answers, d.cfg.Documents, room) })
+	err := d.cfg.Store.Update(ctx, func(tx *state.Tx) error {
+		return inventory.Record(tx, orgID, answers, d.cfg.Documents, room)
+	})
 	switch {
 	case err == nil:
 		d.followFacts(ctx, orgID, answers)
 	case affectsAllHosts(ctx, err):
 		d.log.Debug("answers to inventory commands not recorded yet", "error", err)
 	case len(answers) == 1:
-		d.log.Log(ctx, d.levelFor(answers[0].HostID), "the response to an inventory command cannot be recorded", "host", answers[0].HostID, "error", err)
+		d.log.Log(ctx, d.levelFor(answers[0].HostID), "the response to an inventory command cannot be recorded",
+			"host", answers[0].HostID, "error", err)
 	default:
 		d.recordAnswers(ctx, orgID, answers[:len(answers)/2])
 		d.recordAnswers(ctx, orgID, answers[len(answers)/2:])
 	}
 }
 
-// onDocument queues the response to an inventory command. The message is acknowledged before the commit: the request is repeated
-// until its response is in the state.
+// onDocument queues the response to an inventory command. The message is acknowledged before the commit: the request is
+// repeated until its response is in the state.
 func (d *Dispatcher) onDocument(ctx context.Context, l *link, data []byte) error {
 	var doc wire.Document
 	a, err := d.openAgentMessage(data, wire.KindDocument, &doc)
@@ -170,8 +177,17 @@ func (d *Dispatcher) onDocument(ctx context.Context, l *link, data []byte) error
 		return nil // a later heartbeat announces it again
 	}
 	answer := inventory.Answer{
-		AgentID: a.ID, HostID: a.HostID, RunID: doc.Run, Command: doc.Command, Format: doc.Format, Digest: doc.Digest, Value: doc.Value,
-		Duration: doc.Duration, ExitStatus: doc.ExitStatus, Error: doc.Error, Refused: doc.Refused,
+		AgentID:    a.ID,
+		HostID:     a.HostID,
+		RunID:      doc.Run,
+		Command:    doc.Command,
+		Format:     doc.Format,
+		Digest:     doc.Digest,
+		Value:      doc.Value,
+		Duration:   doc.Duration,
+		ExitStatus: doc.ExitStatus,
+		Error:      doc.Error,
+		Refused:    doc.Refused,
 	}
 	if backlog := d.answers.add(a.OrgID, answer.Validated()); backlog != nil {
 		select {

@@ -39,8 +39,15 @@ func (d *Dispatcher) onEnroll(ctx context.Context, l *link, m bus.Delivery) erro
 	err = d.cfg.Store.Update(ctx, func(tx *state.Tx) error {
 		var err error
 		agent, err = orchestrate.Enroll(tx, orchestrate.Enrollment{
-			TokenID: e.Token, AgentID: e.Agent, PublicKey: e.Key, SealingKey: e.SealingKey, Trusted: model.OrgPublicKeys(e.Trusted),
-			Name: e.Name, Facts: e.Facts, Again: e.Again, Report: orchestrate.ReportFacts(e.Inventory),
+			TokenID:    e.Token,
+			AgentID:    e.Agent,
+			PublicKey:  e.Key,
+			SealingKey: e.SealingKey,
+			Trusted:    model.OrgPublicKeys(e.Trusted),
+			Name:       e.Name,
+			Facts:      e.Facts,
+			Again:      e.Again,
+			Report:     orchestrate.ReportFacts(e.Inventory),
 		})
 		return err
 	})
@@ -69,9 +76,11 @@ func openEnroll(data []byte, tokenID string, key ed25519.PublicKey) (wire.Enroll
 	return e, nil
 }
 
-// answerEnroll sends a Welcome, or a Refusal if refused is not nil. It declares the agent's queue on every hub before it answers, so
-// that the agent can log in anywhere.
-func (d *Dispatcher) answerEnroll(ctx context.Context, l *link, orgID string, e wire.Enroll, agent *model.Agent, refused error) error {
+// answerEnroll sends a Welcome, or a Refusal if refused is not nil. It declares the agent's queue on every hub before
+// it answers, so that the agent can log in anywhere.
+func (d *Dispatcher) answerEnroll(
+	ctx context.Context, l *link, orgID string, e wire.Enroll, agent *model.Agent, refused error,
+) error {
 	answer, err := d.enrollAnswer(orgID, e, agent, refused)
 	if err != nil {
 		return err
@@ -107,16 +116,25 @@ func (d *Dispatcher) forEachHub(ctx context.Context, what string, do func(ctx co
 	wg.Wait()
 }
 
-// enrollAnswer returns the sealed Welcome for an agent, or a Refusal if refused is not nil. Both lead from the token's key to the
-// current keys.
+// enrollAnswer returns the sealed Welcome for an agent, or a Refusal if refused is not nil. Both lead from the token's
+// key to the current keys.
 func (d *Dispatcher) enrollAnswer(orgID string, e wire.Enroll, a *model.Agent, refused error) ([]byte, error) {
 	view := d.cfg.Store.Local()
-	receiver := &model.Agent{OrgID: orgID, PublicKey: e.Key, SealingKey: e.SealingKey, OrgKeys: model.OrgPublicKeys(e.Trusted)}
+	receiver := &model.Agent{
+		OrgID:      orgID,
+		PublicKey:  e.Key,
+		SealingKey: e.SealingKey,
+		OrgKeys:    model.OrgPublicKeys(e.Trusted),
+	}
 	if why := notYetError(""); errors.As(refused, &why) {
 		return seal(view, receiver, wire.KindRefusal, wire.Refusal{Agent: e.Agent, Reason: string(why), NotYet: true})
 	}
 	if refused != nil {
-		return seal(view, receiver, wire.KindRefusal, wire.Refusal{Agent: e.Agent, Reason: refusalReason(refused), Deleted: model.CodeOf(refused) == model.Gone})
+		return seal(view, receiver, wire.KindRefusal, wire.Refusal{
+			Agent:   e.Agent,
+			Reason:  refusalReason(refused),
+			Deleted: model.CodeOf(refused) == model.Gone,
+		})
 	}
 	w := wire.Welcome{Agent: a.ID, OrgID: a.OrgID, Epoch: view.Epoch()}
 	if o, ok := state.Get[model.OrganizationRow](view, a.OrgID); ok {
@@ -159,8 +177,14 @@ func stepOutcomes(r wire.Result) []agents.StepOutcome {
 
 func stepOutcome(r wire.StepResult) agents.StepOutcome {
 	return agents.StepOutcome{
-		Step: r.Step, OK: r.Status == wire.StatusOK, Interrupted: r.Status == wire.StatusInterrupted, Undone: r.Status == wire.StatusUndone,
-		Skipped: r.Status == wire.StatusSkipped, Error: r.Error, Changed: r.Changed, Output: outputText(r.Output),
+		Step:        r.Step,
+		OK:          r.Status == wire.StatusOK,
+		Interrupted: r.Status == wire.StatusInterrupted,
+		Undone:      r.Status == wire.StatusUndone,
+		Skipped:     r.Status == wire.StatusSkipped,
+		Error:       r.Error,
+		Changed:     r.Changed,
+		Output:      outputText(r.Output),
 	}
 }
 
@@ -182,7 +206,15 @@ func outputText(raw json.RawMessage) string {
 // observation converts an alert for package agents.
 func observation(a wire.Alert) agents.Observation {
 	return agents.Observation{
-		Origin: model.Origin(a.Origin), Collection: a.Collection, Resource: a.Resource, Compliant: a.Compliant, Correction: model.Correction(a.Correction),
-		Sequence: a.Sequence, Expected: a.Expected, Observed: a.Observed, Cause: a.Cause, At: a.At,
+		Origin:     model.Origin(a.Origin),
+		Collection: a.Collection,
+		Resource:   a.Resource,
+		Compliant:  a.Compliant,
+		Correction: model.Correction(a.Correction),
+		Sequence:   a.Sequence,
+		Expected:   a.Expected,
+		Observed:   a.Observed,
+		Cause:      a.Cause,
+		At:         a.At,
 	}
 }

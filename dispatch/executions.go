@@ -53,7 +53,12 @@ type reportQueues struct {
 }
 
 func newReportQueues() *reportQueues {
-	return &reportQueues{wake: make(chan struct{}, 1), reports: map[string][]report{}, bytes: map[string]int{}, queued: map[reportKey]bool{}}
+	return &reportQueues{
+		wake:    make(chan struct{}, 1),
+		reports: map[string][]report{},
+		bytes:   map[string]int{},
+		queued:  map[reportKey]bool{},
+	}
 }
 
 // add queues a report, unless it is a duplicate or too much waits. Every report is repeated until it is recorded.
@@ -112,7 +117,8 @@ func (d *Dispatcher) runReports(ctx context.Context) error {
 	return nil
 }
 
-// recordReports commits reports, and then answers the claims among them. If the commit is refused, it commits each half.
+// recordReports commits reports, and then answers the claims among them. If the commit is refused, it commits each
+// half.
 func (d *Dispatcher) recordReports(ctx context.Context, orgID string, reports []report) {
 	view := d.cfg.Store.Local()
 	room := orchestrate.Room(view, orgID)
@@ -146,7 +152,8 @@ func (d *Dispatcher) recordReports(ctx context.Context, orgID string, reports []
 	case affectsAllHosts(ctx, err):
 		d.log.Debug("reports about executions not recorded yet", "error", err)
 	case len(reports) == 1:
-		d.log.Log(ctx, d.levelFor(reports[0].agentID), "a report about an execution cannot be recorded", "agent", reports[0].agentID, "error", err)
+		d.log.Log(ctx, d.levelFor(reports[0].agentID), "a report about an execution cannot be recorded",
+			"agent", reports[0].agentID, "error", err)
 	default:
 		d.recordReports(ctx, orgID, reports[:len(reports)/2])
 		d.recordReports(ctx, orgID, reports[len(reports)/2:])
@@ -166,7 +173,9 @@ func (d *Dispatcher) answerClaim(ctx context.Context, to sender, c wire.Claim, e
 }
 
 // sendLater sends a message to an agent in the background, unless body returns false. The message may be lost.
-func (d *Dispatcher) sendLater(ctx context.Context, to sender, kind wire.Kind, spread bool, body func(state.Reader) (any, bool)) {
+func (d *Dispatcher) sendLater(
+	ctx context.Context, to sender, kind wire.Kind, spread bool, body func(state.Reader) (any, bool),
+) {
 	d.work.add(ctx, to, to.id, 0, func(done func()) {
 		defer done()
 		view := d.cfg.Store.Local()
@@ -201,9 +210,11 @@ func (d *Dispatcher) runOffers(ctx context.Context) error {
 	return nil
 }
 
-// offerDue sends the offers that are due. It returns the new attempts, and when to call it again. It forgets the attempts of agents that
-// are offline, so that they get their offers as soon as they return.
-func (d *Dispatcher) offerDue(ctx context.Context, view *state.View, before map[string]attempt) (map[string]attempt, time.Time) {
+// offerDue sends the offers that are due. It returns the new attempts, and when to call it again. It forgets the
+// attempts of agents that are offline, so that they get their offers as soon as they return.
+func (d *Dispatcher) offerDue(
+	ctx context.Context, view *state.View, before map[string]attempt,
+) (map[string]attempt, time.Time) {
 	clock := time.Now()
 	attempts := map[string]attempt{}
 	rollouts := map[string]bool{}
@@ -238,15 +249,19 @@ func (d *Dispatcher) offerDue(ctx context.Context, view *state.View, before map[
 	return attempts, next
 }
 
-// onExecution handles a message about an execution. It is acknowledged before the commit: the offer is repeated until the outcome is in
-// the state, and the agent then repeats its message.
+// onExecution handles a message about an execution. It is acknowledged before the commit: the offer is repeated until
+// the outcome is in the state, and the agent then repeats its message.
 func (d *Dispatcher) onExecution(ctx context.Context, l *link, kind wire.Kind, data []byte) error {
 	var (
 		claim   wire.Claim
 		lines   wire.Lines
 		outcome wire.ExecutionResult
 	)
-	a, err := d.openAgentMessage(data, kind, map[wire.Kind]any{wire.KindClaim: &claim, wire.KindLines: &lines, wire.KindExecutionResult: &outcome}[kind])
+	a, err := d.openAgentMessage(data, kind, map[wire.Kind]any{
+		wire.KindClaim:           &claim,
+		wire.KindLines:           &lines,
+		wire.KindExecutionResult: &outcome,
+	}[kind])
 	if err != nil {
 		return err
 	}
@@ -268,10 +283,18 @@ func (d *Dispatcher) onExecution(ctx context.Context, l *link, kind wire.Kind, d
 	case kind == wire.KindLines:
 		d.live.add(e, agents.CleanOutput(view, a.HostID, lines.Text))
 	default:
-		d.reports.add(a.OrgID, report{agentID: a.ID, id: id, outcome: &agents.ExecutionOutcome{
-			AgentID: a.ID, ID: id, Killed: outcome.Killed, ExitStatus: outcome.ExitStatus,
-			Failure: agents.CleanFailure(view, a.HostID, outcome.Failure), Output: agents.CleanOutput(view, a.HostID, outcome.Output),
-		}})
+		d.reports.add(a.OrgID, report{
+			agentID: a.ID,
+			id:      id,
+			outcome: &agents.ExecutionOutcome{
+				AgentID:    a.ID,
+				ID:         id,
+				Killed:     outcome.Killed,
+				ExitStatus: outcome.ExitStatus,
+				Failure:    agents.CleanFailure(view, a.HostID, outcome.Failure),
+				Output:     agents.CleanOutput(view, a.HostID, outcome.Output),
+			},
+		})
 	}
 	return nil
 }

@@ -97,7 +97,11 @@ func (r *rig) enrollMany(n int) []*FakeAgent {
 		a := r.newAgent()
 		r.update(func(tx *state.Tx) error {
 			_, err := orchestrate.Enroll(tx, orchestrate.Enrollment{
-				TokenID: tok.ID, AgentID: a.id, PublicKey: a.key.Public().(ed25519.PublicKey), SealingKey: a.sealingKey(), Name: fmt.Sprint("bulk", i),
+				TokenID:    tok.ID,
+				AgentID:    a.id,
+				PublicKey:  a.key.Public().(ed25519.PublicKey),
+				SealingKey: a.sealingKey(),
+				Name:       fmt.Sprint("bulk", i),
 			})
 			return err
 		})
@@ -134,7 +138,14 @@ func (r *rig) queueLargeChange(a *FakeAgent, n int) string {
 		agent, _ := state.Get[model.Agent](tx, a.id)
 		d := plan.Draft{Description: "large"}
 		for i := range n {
-			d.Tasks = append(d.Tasks, model.Task{OrderNum: i, Description: strings.Repeat("x", 150), Status: model.TaskPending, Collection: "files", Resource: "/x", Verb: "apply"})
+			d.Tasks = append(d.Tasks, model.Task{
+				OrderNum:    i,
+				Description: strings.Repeat("x", 150),
+				Status:      model.TaskPending,
+				Collection:  "files",
+				Resource:    "/x",
+				Verb:        "apply",
+			})
 		}
 		c, err := orchestrate.QueueChange(tx, agent.HostID, d)
 		if err == nil {
@@ -154,9 +165,14 @@ func TestFailingOrderDelaysNoOtherHost(t *testing.T) {
 	for _, a := range agents {
 		ids = append(ids, r.queueChange(a, 1))
 	}
-	r.update(func(tx *state.Tx) error { state.Delete[model.AgentSync](tx, agents[1].id); return nil })
+	r.update(func(tx *state.Tx) error {
+		state.Delete[model.AgentSync](tx, agents[1].id)
+		return nil
+	})
 	r.startDispatch()
-	poll.Until(r.t, "the orders of the others", func() bool { return r.getChange(ids[0]).Order != "" && r.getChange(ids[2]).Order != "" })
+	poll.Until(r.t, "the orders of the others", func() bool {
+		return r.getChange(ids[0]).Order != "" && r.getChange(ids[2]).Order != ""
+	})
 }
 
 // failingStore fails its updates on request.
@@ -177,7 +193,11 @@ func (f *failingStore) Update(ctx context.Context, fn func(tx *state.Tx) error) 
 // TestReplyIsRetriedWhenStoreFails checks that such a reply is neither lost nor retried in a tight loop.
 func TestReplyIsRetriedWhenStoreFails(t *testing.T) {
 	t.Parallel()
-	for _, failure := range []error{errors.New("internal error"), model.Errorf(model.Unavailable, "no leader"), state.ErrFenced} {
+	for _, failure := range []error{
+		errors.New("internal error"),
+		model.Errorf(model.Unavailable, "no leader"),
+		state.ErrFenced,
+	} {
 		t.Run(failure.Error(), func(t *testing.T) {
 			r := newRig(t) // in real time: a fenced leader retries without a pause, which would stop a virtual clock
 			r.stopDispatch()
@@ -222,12 +242,18 @@ func TestTooLargeReplyIsRecordedCut(t *testing.T) {
 	id := r.queueChange(a, 2)
 	o, _ := a.nextOrder(ds)
 	loud := fmt.Sprintf(`{"stdout":%q,"stderr":"E"}`, strings.Repeat("l", 1<<20))
-	a.send(s, wire.KindResult, bus.TopicReply, oneStep(o.ID, 1, wire.StepResult{Status: wire.StatusOK, Output: []byte(loud)}))
+	a.send(s, wire.KindResult, bus.TopicReply,
+		oneStep(o.ID, 1, wire.StepResult{Status: wire.StatusOK, Output: []byte(loud)}))
 	a.waitForReceipt(ds, 1)
-	a.send(s, wire.KindResult, bus.TopicReply, oneStep(o.ID, 2, wire.StepResult{Step: 1, Status: wire.StatusError, Error: strings.Repeat("e", 1<<20)}))
+	a.send(s, wire.KindResult, bus.TopicReply, oneStep(o.ID, 2, wire.StepResult{
+		Step:   1,
+		Status: wire.StatusError,
+		Error:  strings.Repeat("e", 1<<20),
+	}))
 	a.waitForReceipt(ds, 2)
 	c := r.getChange(id)
-	if !c.Done || !strings.Contains(c.Tasks[0].Output, "left out") || !strings.HasSuffix(c.Tasks[0].Output, "\nE") || len(c.Tasks[1].Error) > 8<<10 {
+	if !c.Done || !strings.Contains(c.Tasks[0].Output, "left out") ||
+		!strings.HasSuffix(c.Tasks[0].Output, "\nE") || len(c.Tasks[1].Error) > 8<<10 {
 		t.Errorf("done %v, output %d bytes, error %d bytes", c.Done, len(c.Tasks[0].Output), len(c.Tasks[1].Error))
 	}
 	bad := wire.Alert{Agent: a.id, Sequence: 3, Collection: "files", Resource: "a\x00b", At: time.Now()}

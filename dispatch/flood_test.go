@@ -45,11 +45,16 @@ func (a *FakeAgent) flood(topic bus.Topic, next func() []byte) (sent *atomic.Int
 	return a.floodAs(bus.AgentUser(a.id), a.key, bus.ExchangeAgents, bus.RoutingKey(a.id, topic), next)
 }
 
-func (a *FakeAgent) floodAs(user string, key ed25519.PrivateKey, exchange, routingKey string, next func() []byte) (sent *atomic.Int64) {
+func (a *FakeAgent) floodAs(
+	user string, key ed25519.PrivateKey, exchange, routingKey string, next func() []byte,
+) (sent *atomic.Int64) {
 	sent = &atomic.Int64{}
 	var wg sync.WaitGroup
 	ctx, cancel := context.WithCancel(a.r.ctx)
-	a.r.t.Cleanup(func() { cancel(); wg.Wait() })
+	a.r.t.Cleanup(func() {
+		cancel()
+		wg.Wait()
+	})
 	for range 4 {
 		s := a.dial(user, key)
 		for range 16 {
@@ -93,7 +98,11 @@ func checkDivertedAgentIsHeard(r *rig) {
 	session, _ := a.connect()
 	for i := range 3 {
 		for range 20 {
-			a.send(session, wire.KindPresence, bus.TopicPresence, wire.Presence{Agent: a.id, Version: "excess", Started: started})
+			a.send(session, wire.KindPresence, bus.TopicPresence, wire.Presence{
+				Agent:   a.id,
+				Version: "excess",
+				Started: started,
+			})
 		}
 		version := fmt.Sprint(i)
 		poll.Until(r.t, "version "+version, func() bool {
@@ -130,26 +139,40 @@ func testFlood(t *testing.T, r *rig) {
 	var sequence atomic.Uint64
 	alerts := other.flood(bus.TopicAlert, func() []byte {
 		n := sequence.Add(1)
-		return other.sign(wire.KindAlert, wire.Alert{Origin: wire.Origin{Application: "web", Type: "files", Name: "conf"}, Sequence: n, Collection: "files", Resource: fmt.Sprint("/", n), At: time.Now()})
+		return other.sign(wire.KindAlert, wire.Alert{
+			Origin:     wire.Origin{Application: "web", Type: "files", Name: "conf"},
+			Sequence:   n,
+			Collection: "files",
+			Resource:   fmt.Sprint("/", n),
+			At:         time.Now(),
+		})
 	})
 	beat := r.newAgent()
 	beat.enroll(r.newToken(1), "beat")
 	presence := beat.sign(wire.KindPresence, wire.Presence{Agent: beat.id, Version: "1", Started: time.Now()})
 	beats := beat.flood(bus.TopicPresence, func() []byte { return presence })
-	poll.Until(r.t, "the floods have begun", func() bool { return replies.Load() > 900 && alerts.Load() > 900 && beats.Load() > 900 })
+	poll.Until(r.t, "the floods have begun", func() bool {
+		return replies.Load() > 900 && alerts.Load() > 900 && beats.Load() > 900
+	})
 
 	session, orders = good.connect()
 	started := time.Now()
 	for i := range 5 {
-		good.send(session, wire.KindPresence, bus.TopicPresence, wire.Presence{Agent: good.id, Version: "1", Started: started})
+		good.send(session, wire.KindPresence, bus.TopicPresence, wire.Presence{
+			Agent:   good.id,
+			Version: "1",
+			Started: started,
+		})
 		change := r.queueChange(good, 1)
 		o, _ := good.nextOrder(orders)
-		for held, _ := state.Get[model.Order](r.db.Local(), o.ID); held.ChangeID != change; { // a repetition of the last order
+		// A repetition of the last order.
+		for held, _ := state.Get[model.Order](r.db.Local(), o.ID); held.ChangeID != change; {
 			o, _ = good.nextOrder(orders)
 			held, _ = state.Get[model.Order](r.db.Local(), o.ID)
 		}
 		before := disk.commits.Load()
-		good.send(session, wire.KindResult, bus.TopicReply, oneStep(o.ID, uint64(i+1), wire.StepResult{Status: wire.StatusOK}))
+		good.send(session, wire.KindResult, bus.TopicReply,
+			oneStep(o.ID, uint64(i+1), wire.StepResult{Status: wire.StatusOK}))
 		poll.Until(r.t, "a change of another agent", func() bool { return r.getChange(change).Done })
 		if n := disk.commits.Load() - before; n > 200 {
 			t.Errorf("the reply waited for %d commits", n)
@@ -162,7 +185,8 @@ func testFlood(t *testing.T, r *rig) {
 	poll.Until(r.t, "the host's log says so", func() bool {
 		said := false
 		state.ReadLog(r.db.Local(), model.AgentLogOf(r.org), state.LogRange{}, func(l state.LogRecord) bool {
-			said = said || (strings.Contains(string(l.Data), "more messages than it may") && strings.Contains(string(l.Data), agent.HostID))
+			said = said ||
+				(strings.Contains(string(l.Data), "more messages than it may") && strings.Contains(string(l.Data), agent.HostID))
 			return true
 		})
 		return said
@@ -182,14 +206,22 @@ func TestFloodOfEnrollmentsDelaysNoOther(t *testing.T) {
 	var requests [][]byte
 	for i := range 100 {
 		a := r.newAgent()
-		b, err := wire.SignEnroll(used, a.key, wire.Enroll{Name: fmt.Sprint("n", i), SealingKey: a.sealingKey(), ReplyTo: bus.EnrollReplyQueue(used.ID, a.id), At: time.Now()})
+		b, err := wire.SignEnroll(used, a.key, wire.Enroll{
+			Name:       fmt.Sprint("n", i),
+			SealingKey: a.sealingKey(),
+			ReplyTo:    bus.EnrollReplyQueue(used.ID, a.id),
+			At:         time.Now(),
+		})
 		if err != nil {
 			t.Fatal(err)
 		}
 		requests = append(requests, b)
 	}
 	var n atomic.Int64
-	sent := r.newAgent().floodAs(bus.EnrollUser(used.ID), used.PrivateKey(), bus.ExchangeEnroll, bus.KeyEnroll, func() []byte { return requests[int(n.Add(1))%len(requests)] })
+	sent := r.newAgent().floodAs(bus.EnrollUser(used.ID), used.PrivateKey(),
+		bus.ExchangeEnroll, bus.KeyEnroll, func() []byte {
+			return requests[int(n.Add(1))%len(requests)]
+		})
 	poll.Until(r.t, "the flood has begun", func() bool { return sent.Load() > 2000 })
 	for i := range 3 {
 		if _, refusal := r.newAgent().enroll(r.newToken(1), fmt.Sprint("other", i)); refusal != "" {

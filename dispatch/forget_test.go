@@ -67,7 +67,12 @@ func TestForgottenAgentEnrollsAgainWithNewToken(t *testing.T) {
 		t.Fatal(err)
 	}
 	defer st.Close()
-	o := agent.EnrollOptions{Log: slog.New(slog.DiscardHandler), URLs: []string{"amqp://" + r.addr}, Token: r.newToken(1), Name: "web1"}
+	o := agent.EnrollOptions{
+		Log:   slog.New(slog.DiscardHandler),
+		URLs:  []string{"amqp://" + r.addr},
+		Token: r.newToken(1),
+		Name:  "web1",
+	}
 	if err := agent.LeaveIfDeleted(r.ctx, st, o); err != nil {
 		t.Errorf("an enrolled agent: %v", err)
 	}
@@ -77,8 +82,13 @@ func TestForgottenAgentEnrollsAgainWithNewToken(t *testing.T) {
 	if err := agent.LeaveIfDeleted(r.ctx, st, used); err != nil {
 		t.Errorf("with the token that the agent has used: %v", err)
 	}
-	a, err := agent.Open(agent.Options{State: m.dir, Identity: *st.Identity, Key: st.Key, Collections: []resource.Collection{m},
-		Refused: func(ctx context.Context) error { return agent.LeaveIfDeleted(ctx, st, o) }})
+	a, err := agent.Open(agent.Options{
+		State:       m.dir,
+		Identity:    *st.Identity,
+		Key:         st.Key,
+		Collections: []resource.Collection{m},
+		Refused:     func(ctx context.Context) error { return agent.LeaveIfDeleted(ctx, st, o) },
+	})
 	if err != nil {
 		t.Fatal(err)
 	}

@@ -24,7 +24,12 @@ func TestRepliesLostWithHubAreSentAgain(t *testing.T) {
 	id := r.queueChange(a, 2)
 	o, _ := a.nextOrder(ds)
 	replies := []wire.Result{
-		oneStep(o.ID, 1, wire.StepResult{Step: 0, Status: wire.StatusOK, Changed: true, Output: json.RawMessage(`{"first":1}`)}),
+		oneStep(o.ID, 1, wire.StepResult{
+			Step:    0,
+			Status:  wire.StatusOK,
+			Changed: true,
+			Output:  json.RawMessage(`{"first":1}`),
+		}),
 		oneStep(o.ID, 2, wire.StepResult{Step: 1, Status: wire.StatusOK, Changed: true}),
 	}
 	r.stopDispatch()

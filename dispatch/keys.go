@@ -16,7 +16,8 @@ import (
 )
 
 // foreignKeyProblem is shown for an agent that would refuse every order.
-const foreignKeyProblem = "it trusts a key of the organization that this cluster cannot derive, as after a restore without the newest cluster key: " +
+const foreignKeyProblem = "it trusts a key of the organization that this cluster cannot derive, " +
+	"as after a restore without the newest cluster key: " +
 	"restore with the newest exported keys, or run muster machine reenroll"
 
 // seal returns a signed and encrypted message for an agent.
@@ -59,8 +60,8 @@ func agentOf(r state.Reader, data []byte) (*model.Agent, error) {
 	return a, nil
 }
 
-// openAgentMessage decrypts a message, verifies it with the key of the agent that it names, decodes it and returns the agent. The
-// signature identifies the sender, not the AMQP login: the bus is not trusted.
+// openAgentMessage decrypts a message, verifies it with the key of the agent that it names, decodes it and returns the
+// agent. The signature identifies the sender, not the AMQP login: the bus is not trusted.
 func (d *Dispatcher) openAgentMessage(data []byte, kind wire.Kind, into any) (*model.Agent, error) {
 	view := d.cfg.Store.Local()
 	a, err := agentOf(view, data)
@@ -101,8 +102,9 @@ func knownPin(ca model.BusCA, pin string) string {
 	return pin
 }
 
-// exchangeKeys compares the keys in a heartbeat with those in the state. If they differ or are due, it records the agent's keys and
-// responds, in the background. It returns a problem if the agent trusts none of the organization's keys.
+// exchangeKeys compares the keys in a heartbeat with those in the state. If they differ or are due, it records the
+// agent's keys and responds, in the background. It returns a problem if the agent trusts none of the organization's
+// keys.
 func (d *Dispatcher) exchangeKeys(ctx context.Context, l *link, a *model.Agent, has reportedKeys) (problem string) {
 	view := d.cfg.Store.Local()
 	trusted := model.OrgPublicKeys(has.Organization)
@@ -111,7 +113,8 @@ func (d *Dispatcher) exchangeKeys(ctx context.Context, l *link, a *model.Agent, 
 		return ""
 	}
 	ca := d.busCA(view)
-	if trusted.Equal(row.Public) && trusted.Equal(a.OrgKeys) && bytes.Equal(has.Sealing.Public, a.SealingKey) && !has.Unconfirmed &&
+	if trusted.Equal(row.Public) && trusted.Equal(a.OrgKeys) &&
+		bytes.Equal(has.Sealing.Public, a.SealingKey) && !has.Unconfirmed &&
 		bytes.Equal(has.signing, a.PublicKey) && !agents.KeyIsDue(row, a, time.Now()) &&
 		a.CA == knownPin(ca, has.CA) && !slices.Contains(ca.Replaced, has.CA) {
 		return ""

@@ -112,15 +112,16 @@ func (d *Dispatcher) openLink(ctx context.Context, l *link) (remove func(), err 
 		return nil, fmt.Errorf("declare topology: %w", err)
 	}
 	remove = d.addLink(l)
-	if err := bus.DeclareAgentQueues(ctx, l.session, state.Keys[model.Agent](d.cfg.Store.Local(), model.AllAgents)); err != nil {
+	if err := bus.DeclareAgentQueues(ctx, l.session,
+		state.Keys[model.Agent](d.cfg.Store.Local(), model.AllAgents)); err != nil {
 		remove()
 		return nil, fmt.Errorf("declare the agents' queues: %w", err)
 	}
 	return remove, nil
 }
 
-// consume handles the agents' messages from one hub. Each is acknowledged after its effect is committed. The queues are independent:
-// an agent with many replies must not delay the heartbeats of others. Nothing here waits for one sender.
+// consume handles the agents' messages from one hub. Each is acknowledged after its effect is committed. The queues are
+// independent: an agent with many replies must not delay the heartbeats of others. Nothing here waits for one sender.
 func (d *Dispatcher) consume(ctx context.Context, log *slog.Logger, l *link) error {
 	l.diversions.SetLimit(maxDiverted)
 	defer func() { _ = l.diversions.Wait() }() // they return no errors
@@ -185,9 +186,11 @@ func (d *Dispatcher) senderOf(m bus.Delivery) sender {
 	return sender{"", m.User}
 }
 
-// record queues the work on a message and settles the message afterwards. If its sender sends too much, the message is dropped: the
-// sender repeats what has no receipt or answer.
-func (d *Dispatcher) record(ctx context.Context, log *slog.Logger, m bus.Delivery, from sender, key string, work func() error) (withinLimit bool) {
+// record queues the work on a message and settles the message afterwards. If its sender sends too much, the message is
+// dropped: the sender repeats what has no receipt or answer.
+func (d *Dispatcher) record(
+	ctx context.Context, log *slog.Logger, m bus.Delivery, from sender, key string, work func() error,
+) (withinLimit bool) {
 	if d.messages.Take(from.id, 1) > 0 || d.bytes.Take(from.id, len(m.Body)) > 0 {
 		d.dropExcess(ctx, log, m, from)
 		return false
@@ -200,25 +203,29 @@ func (d *Dispatcher) record(ctx context.Context, log *slog.Logger, m bus.Deliver
 		return false
 	}
 	if d.excessReports.Take("organization "+from.organization, 1) == 0 {
-		log.Warn("a limit is reached: too many messages of an organization wait; its agents repeat what is dropped", "organization", from.organization)
+		log.Warn("a limit is reached: too many messages of an organization wait; its agents repeat what is dropped",
+			"organization", from.organization)
 	}
 	d.settle(ctx, log, m, nil, func() {})
 	return true
 }
 
-// usualPending is how many messages of one sender may wait at a busy leader, such as a result and its repeats, without being its fault.
+// usualPending is how many messages of one sender may wait at a busy leader, such as a result and its repeats, without
+// being its fault.
 const usualPending = 8
 
 // dropExcess drops a message of a sender that sends too much. The log and the host's log get one line in a while.
 func (d *Dispatcher) dropExcess(ctx context.Context, log *slog.Logger, m bus.Delivery, from sender) {
 	if d.excessReports.Take(from.id, 1) == 0 {
-		log.Warn("a limit is reached: a sender has too many messages; what exceeds it is dropped", "sender", from.id, "messages_per_second", d.cfg.Limits.MessagesPerSecond)
+		log.Warn("a limit is reached: a sender has too many messages; what exceeds it is dropped", "sender", from.id,
+			"messages_per_second", d.cfg.Limits.MessagesPerSecond)
 		d.presence.markExcess(from.id)
 	}
 	d.settle(ctx, log, m, nil, func() {})
 }
 
-// takePresence handles a marker, the report of a hub, or a heartbeat. Heartbeats above the limit are dropped before their signature is checked.
+// takePresence handles a marker, the report of a hub, or a heartbeat. Heartbeats above the limit are dropped before
+// their signature is checked.
 func (d *Dispatcher) takePresence(ctx context.Context, log *slog.Logger, l *link, m bus.Delivery) (withinLimit bool) {
 	settled := func() {}
 	switch {
@@ -411,8 +418,11 @@ func (d *Dispatcher) onReply(ctx context.Context, l *link, data []byte) error {
 	return nil
 }
 
-// commitMessage commits what an agent reported. If that can never succeed, it commits recordOutcome, unless that is nil.
-func (d *Dispatcher) commitMessage(ctx context.Context, what string, record, recordOutcome func(tx *state.Tx) error) error {
+// commitMessage commits what an agent reported. If that can never succeed, it commits recordOutcome, unless that is
+// nil.
+func (d *Dispatcher) commitMessage(
+	ctx context.Context, what string, record, recordOutcome func(tx *state.Tx) error,
+) error {
 	err := d.cfg.Store.Update(ctx, record)
 	if err == nil {
 		return nil

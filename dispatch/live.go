@@ -67,8 +67,8 @@ func (l *liveOutput) keep(rollouts map[string]bool) {
 	maps.DeleteFunc(l.bytes, func(_ string, size int) bool { return size == 0 })
 }
 
-// Live returns the next output of a rollout's running executions after a cursor, with the ids of the hosts instead of their names.
-// With the cursor of another leader, or none, it begins with the oldest output that it has.
+// Live returns the next output of a rollout's running executions after a cursor, with the ids of the hosts instead of
+// their names. With the cursor of another leader, or none, it begins with the oldest output that it has.
 func (d *Dispatcher) Live(orgID, rolloutID, cursor string) model.LiveOutput {
 	var term, after uint64
 	if _, err := fmt.Sscanf(cursor, "%d-%d", &term, &after); err != nil || term != d.cfg.Term {

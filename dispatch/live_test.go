@@ -26,7 +26,8 @@ func TestLiveOutputIsBoundedForEachOrganization(t *testing.T) {
 		d.live.add(&model.ExecutionRow{OrgID: "loud", Rollout: "loud/r"}, strings.Repeat("y\n", 16<<10))
 	}
 	first := d.Live("quiet", "r", "1-99") // the cursor of another leader
-	if len(first.Lines) != 1 || len(d.Live("quiet", "r", first.Cursor).Lines) != 0 || len(d.Live("loud", "../quiet/r", "").Lines) != 0 {
+	if len(first.Lines) != 1 || len(d.Live("quiet", "r", first.Cursor).Lines) != 0 ||
+		len(d.Live("loud", "../quiet/r", "").Lines) != 0 {
 		t.Errorf("got %+v", first)
 	}
 	if n := len(d.Live("loud", "r", "").Lines); d.live.bytes["loud"] > liveOfOrganization || n == 0 || n > 4 {

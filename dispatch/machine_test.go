@@ -115,14 +115,26 @@ func (r *rig) newMachine() *machine {
 // enrollMachine is newMachine for further machines.
 func (r *rig) enrollMachine(token wire.EnrollToken, name string) *machine {
 	t := r.t
-	m := &machine{r: r, dir: t.TempDir(), runCount: map[string]int{}, blocked: map[string]chan struct{}{}, started: map[string]bool{}}
+	m := &machine{
+		r:        r,
+		dir:      t.TempDir(),
+		runCount: map[string]int{},
+		blocked:  map[string]chan struct{}{},
+		started:  map[string]bool{},
+	}
 	st, err := agent.OpenState(m.dir)
 	if err != nil {
 		t.Fatal(err)
 	}
 	ctx, cancel := context.WithTimeout(r.ctx, time.Minute)
 	defer cancel()
-	err = agent.Enroll(ctx, st, agent.EnrollOptions{Log: slog.New(slog.DiscardHandler), URLs: []string{"amqp://" + r.addr}, NetDial: r.dial, Token: token, Name: name})
+	err = agent.Enroll(ctx, st, agent.EnrollOptions{
+		Log:     slog.New(slog.DiscardHandler),
+		URLs:    []string{"amqp://" + r.addr},
+		NetDial: r.dial,
+		Token:   token,
+		Name:    name,
+	})
 	if err != nil {
 		t.Fatal(err)
 	}
@@ -148,7 +160,15 @@ func (m *machine) start() {
 	if err != nil {
 		t.Fatal(err)
 	}
-	a, err := agent.Open(agent.Options{State: m.dir, Identity: *st.Identity, Key: st.Key, Collections: []resource.Collection{m}, Version: "test", Heartbeat: m.heartbeat, NetDial: m.r.dial})
+	a, err := agent.Open(agent.Options{
+		State:       m.dir,
+		Identity:    *st.Identity,
+		Key:         st.Key,
+		Collections: []resource.Collection{m},
+		Version:     "test",
+		Heartbeat:   m.heartbeat,
+		NetDial:     m.r.dial,
+	})
 	if err != nil {
 		t.Fatal(err)
 	}
@@ -173,7 +193,13 @@ func (m *machine) queue(scripts ...string) string {
 		d := plan.Draft{Description: "run " + strings.Join(scripts, ", ")}
 		for i, s := range scripts {
 			d.Tasks = append(d.Tasks, model.Task{
-				OrderNum: i, Description: s, Status: model.TaskPending, Collection: "scripts", Resource: s, Verb: "act", Action: "run",
+				OrderNum:    i,
+				Description: s,
+				Status:      model.TaskPending,
+				Collection:  "scripts",
+				Resource:    s,
+				Verb:        "act",
+				Action:      "run",
 			})
 		}
 		c, err := orchestrate.QueueChange(tx, m.host, d)
@@ -188,7 +214,10 @@ func (m *machine) queue(scripts ...string) string {
 // waitDone waits until a change is done and returns it.
 func (m *machine) waitDone(id string) *model.Change {
 	m.r.t.Helper()
-	poll.Until(m.r.t, "change "+id+" to be done", func() bool { c := m.r.getChange(id); return c != nil && c.Done })
+	poll.Until(m.r.t, "change "+id+" to be done", func() bool {
+		c := m.r.getChange(id)
+		return c != nil && c.Done
+	})
 	return m.r.getChange(id)
 }
 

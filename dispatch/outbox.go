@@ -41,8 +41,12 @@ type outbox struct {
 
 func newOutbox(d *Dispatcher) *outbox {
 	return &outbox{
-		d: d, attempts: map[string]*attempt{}, outOfSync: map[string]*attempt{}, retryHostAt: map[string]time.Time{},
-		slots: make(chan struct{}, maxPublishing), inFlight: map[string]bool{},
+		d:           d,
+		attempts:    map[string]*attempt{},
+		outOfSync:   map[string]*attempt{},
+		retryHostAt: map[string]time.Time{},
+		slots:       make(chan struct{}, maxPublishing),
+		inFlight:    map[string]bool{},
 	}
 }
 
@@ -59,7 +63,9 @@ func (d *Dispatcher) runOutbox(ctx context.Context) error {
 		ws := state.NewWatchSet()
 		start := time.Now()
 		view := d.cfg.Store.Local().Watched(ws)
-		hosts := slices.DeleteFunc(d.hostsWithoutOrder(view), func(h string) bool { return time.Now().Before(o.retryHostAt[h]) })
+		hosts := slices.DeleteFunc(d.hostsWithoutOrder(view), func(h string) bool {
+			return time.Now().Before(o.retryHostAt[h])
+		})
 		elapsed := time.Since(start)
 		wrote, err := o.createOrders(ctx, hosts)
 		if err != nil {
@@ -85,8 +91,8 @@ func (d *Dispatcher) runOutbox(ctx context.Context) error {
 	}
 }
 
-// Each run goes through all open changes. With thousands of them the outbox pauses for pauseFactor times the duration of
-// the search, so that a series of changes does not keep it busy.
+// Each run goes through all open changes. With thousands of them the outbox pauses for pauseFactor times the duration
+// of the search, so that a series of changes does not keep it busy.
 const (
 	pauseFactor = 10
 	maxPause    = time.Second
@@ -110,7 +116,10 @@ func (d *Dispatcher) waitForWork(ctx context.Context, ws *state.WatchSet, next t
 	wctx, cancel := context.WithDeadline(ctx, next)
 	defer cancel()
 	changed := make(chan struct{})
-	go func() { _ = ws.Wait(wctx); close(changed) }()
+	go func() {
+		_ = ws.Wait(wctx)
+		close(changed)
+	}()
 	select {
 	case <-changed:
 	case <-d.wake:
@@ -146,7 +155,8 @@ func (d *Dispatcher) hostsWithoutOrder(r *state.View) []string {
 	return hosts
 }
 
-// fewerAgentsThanChanges compares the numbers of agents and open changes roughly, at a cost that grows with the smaller one.
+// fewerAgentsThanChanges compares the numbers of agents and open changes roughly, at a cost that grows with the smaller
+// one.
 func fewerAgentsThanChanges(r *state.View) bool {
 	for n := 16; state.Exceeds[model.Change](r, model.OpenChanges, n); n *= 4 {
 		if !state.Exceeds[model.Agent](r, model.AllAgents, n) {
@@ -358,8 +368,16 @@ func encodeOrder(r state.Reader, o *model.Order) ([]byte, error) {
 		return nil, fmt.Errorf("change %s does not exist", o.ChangeID)
 	}
 	w := wire.Order{
-		ID: o.ID, Agent: o.AgentID, Epoch: o.Epoch, Term: o.Term, Sequence: o.Sequence,
-		Issued: o.Issued, Expires: agents.OrderExpiry(r, o), ChangeNum: c.OrderNum, ChangeID: c.ID, Cancel: o.Cancel,
+		ID:        o.ID,
+		Agent:     o.AgentID,
+		Epoch:     o.Epoch,
+		Term:      o.Term,
+		Sequence:  o.Sequence,
+		Issued:    o.Issued,
+		Expires:   agents.OrderExpiry(r, o),
+		ChangeNum: c.OrderNum,
+		ChangeID:  c.ID,
+		Cancel:    o.Cancel,
 	}
 	for _, catalog := range c.Catalogs {
 		w.Catalogs = append(w.Catalogs, wire.Catalog{Digest: catalog.Digest, Steps: catalog.Tasks})

@@ -170,10 +170,16 @@ type busyHub struct {
 
 func (r *rig) startBusyHub(bounds limits.Limits) *busyHub {
 	bounds.LoginsPerSecond = 2
-	h := &busyHub{r: r, token: r.newToken(0), Hub: hub.New(hub.Config{
-		Auth: bus.NewPolicy(keys{r.db}, bus.PolicyOptions{}), Limits: bounds,
-		Organization: func(bus.Identity) string { return "large" }, IsOrganization: func(id string) bool { return id == "large" || id == "small" },
-	})}
+	h := &busyHub{
+		r:     r,
+		token: r.newToken(0),
+		Hub: hub.New(hub.Config{
+			Auth:           bus.NewPolicy(keys{r.db}, bus.PolicyOptions{}),
+			Limits:         bounds,
+			Organization:   func(bus.Identity) string { return "large" },
+			IsOrganization: func(id string) bool { return id == "large" || id == "small" },
+		}),
+	}
 	public, key, _ := ed25519.GenerateKey(rand.Reader)
 	template := &x509.Certificate{SerialNumber: big.NewInt(1)}
 	der, err := x509.CreateCertificate(rand.Reader, template, template, public, key)
@@ -192,8 +198,9 @@ func (r *rig) startBusyHub(bounds limits.Limits) *busyHub {
 // login claims an organization in its hello.
 func (h *busyHub) login(organization string) (*bus.Session, error) {
 	c, err := bus.New(bus.Config{
-		URLs: []string{"amqps://busy:5671"}, NetDial: h.r.dial,
-		TLS: &tls.Config{InsecureSkipVerify: true, NextProtos: []string{bus.OrganizationProtocol + organization}},
+		URLs:    []string{"amqps://busy:5671"},
+		NetDial: h.r.dial,
+		TLS:     &tls.Config{InsecureSkipVerify: true, NextProtos: []string{bus.OrganizationProtocol + organization}},
 		Login: func(context.Context) (string, string, error) {
 			user := bus.EnrollUser(h.token.ID)
 			password, err := wire.SignLogin(user, 1, time.Now(), h.token.PrivateKey())
@@ -241,7 +248,8 @@ func TestStormOfLoginsIsShedBeforeTLSAndDelaysNoOtherOrganization(t *testing.T) 
 					t.Errorf("another organization waited for %s: %v", time.Since(start), err)
 				}
 				storm.Wait()
-				if admitted.Load() < 20 || shed.Load() < 30 || int64(h.Stats().LoginsShed) != shed.Load() { // two in each of 11 seconds
+				// two in each of 11 seconds
+				if admitted.Load() < 20 || shed.Load() < 30 || int64(h.Stats().LoginsShed) != shed.Load() {
 					t.Errorf("%d logins, %d were shed: %+v", admitted.Load(), shed.Load(), h.Stats())
 				}
 				if n := h.handshakes.Load(); n != admitted.Load()+2 {
@@ -272,6 +280,9 @@ func TestOrganizationWithAllItsConnectionsIsShedBeforeTLS(t *testing.T) {
 			t.Error("the claim of another organization evades the limit")
 		}
 		first.Close()
-		poll.Until(t, "a login in place of the first", func() bool { _, err := h.login("large"); return err == nil })
+		poll.Until(t, "a login in place of the first", func() bool {
+			_, err := h.login("large")
+			return err == nil
+		})
 	})
 }

@@ -21,7 +21,8 @@ import (
 // policyInterval is the time between two searches for policies to send.
 const policyInterval = 250 * time.Millisecond
 
-// policies holds the policies of the agents that this leader has heard. They are derived from the state and never stored.
+// policies holds the policies of the agents that this leader has heard. They are derived from the state and never
+// stored.
 type policies struct {
 	mu    sync.Mutex
 	heard map[string]wire.Presence // heartbeats since the last search, by agent id
@@ -40,7 +41,11 @@ type policy struct {
 }
 
 func newPolicies(heartbeat time.Duration) *policies {
-	return &policies{heard: map[string]wire.Presence{}, known: map[string]*policy{}, repeats: limits.NewRates(2/heartbeat.Seconds(), burst)}
+	return &policies{
+		heard:   map[string]wire.Presence{},
+		known:   map[string]*policy{},
+		repeats: limits.NewRates(2/heartbeat.Seconds(), burst),
+	}
 }
 
 // hear records a heartbeat.
@@ -206,13 +211,18 @@ func (b policyBuilder) application(a *model.ApplicationRow, host model.Effective
 	var last *wire.RuleGroup
 	reactions := plan.ReactionsOf(&a.Document)
 	for _, res := range a.Document.Resources() {
-		g := wire.RuleGroup{Collection: res.Ref().Type, Restarts: reactions.Restarts(res), Notifies: reactions.Notified(res.Ref())}
+		g := wire.RuleGroup{
+			Collection: res.Ref().Type,
+			Restarts:   reactions.Restarts(res),
+			Notifies:   reactions.Notified(res.Ref()),
+		}
 		if rule := agents.ResourceDrift(host, &a.Document, res); rule.Drift == model.DriftEnforce {
 			g.Rule = wire.Rule{Attempts: rule.DriftAttempts, Wait: time.Duration(rule.DriftWait) * time.Second}
 			out.enforces = true
 		}
 		g.Risky = wireRisky(plan.RiskyOf(&a.Document, res))
-		if last == nil || last.Collection != g.Collection || last.Rule != g.Rule || last.Restarts != g.Restarts || !reflect.DeepEqual(last.Risky, g.Risky) ||
+		if last == nil || last.Collection != g.Collection || last.Rule != g.Rule || last.Restarts != g.Restarts ||
+			!reflect.DeepEqual(last.Risky, g.Risky) ||
 			!slices.Equal(last.Notifies, g.Notifies) {
 			out.groups = append(out.groups, g)
 			last = &out.groups[len(out.groups)-1]
@@ -221,7 +231,11 @@ func (b policyBuilder) application(a *model.ApplicationRow, host model.Effective
 	}
 	for _, x := range reactions.All {
 		out.groups = append(out.groups, wire.RuleGroup{
-			Collection: x.Collection, Resources: []string{x.Resource}, Action: x.Action, Handles: x.Handles, Risky: wireRisky(x.Risky),
+			Collection: x.Collection,
+			Resources:  []string{x.Resource},
+			Action:     x.Action,
+			Handles:    x.Handles,
+			Risky:      wireRisky(x.Risky),
 		})
 	}
 	out.digest = wire.Digest(model.ToJSON(out.groups))
@@ -236,8 +250,9 @@ func wireRisky(mark *model.Risky) *wire.Risky {
 	return &wire.Risky{Timeout: mark.Timeout, Check: mark.Check, Undo: mark.Undo}
 }
 
-// suspensions lists the resources that an agent must leave alone; previous are its rules so far, or nil. The end of a pause or of a
-// suspension must not overtake an open change, which may adopt the drift. So its resources stay suspended until it has ended.
+// suspensions lists the resources that an agent must leave alone; previous are its rules so far, or nil. The end of a
+// pause or of a suspension must not overtake an open change, which may adopt the drift. So its resources stay suspended
+// until it has ended.
 func suspensions(r state.Reader, h *model.HostRow, previous *wire.Rules) (out []wire.Suspension) {
 	for _, s := range agents.Suspensions(r, h.ID) {
 		out = append(out, wire.Suspension{Collection: s.Collection, Resource: s.ID, Until: s.Until})

@@ -80,7 +80,10 @@ func changePolicies(t *testing.T, hosts int) {
 	}
 	repeated := 0
 	for range 100 {
-		repeated += len(ps.listDue(db.Local(), map[string]wire.Presence{"h1": {}, "h2": {Policy: wire.PolicyStatus{Digest: due["h2"].message.Digest}}}))
+		repeated += len(ps.listDue(db.Local(), map[string]wire.Presence{
+			"h1": {},
+			"h2": {Policy: wire.PolicyStatus{Digest: due["h2"].message.Digest}},
+		}))
 	}
 	if repeated != burst {
 		t.Errorf("%d policies were repeated, want %d for the agent with another digest", repeated, burst)
@@ -111,7 +114,8 @@ func TestPolicyKeepsTheRulesOfAnApplicationWhoseExpansionFails(t *testing.T) {
 		}
 	}
 	w.Do(func(tx *state.Tx) error {
-		return rulestest.Err(orchestrate.UpdateApplication(tx, w.Org, id, []byte(`{"drift": "report-only"}`), orchestrate.Trigger{Handlers: true}))
+		return rulestest.Err(orchestrate.UpdateApplication(tx, w.Org, id, []byte(`{"drift": "report-only"}`),
+			orchestrate.Trigger{Handlers: true}))
 	})
 	if p, ok := ps.listDue(w.DB.Local(), nil)["a1"]; !ok || p.message.Digest != "" {
 		t.Errorf("enforcement cannot be ended: %+v", p)

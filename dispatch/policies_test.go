@@ -21,7 +21,11 @@ func TestNewLeaderRepairsPolicyThatHeartbeatShowsAsOld(t *testing.T) {
 		answerTo := func(digest string) (p wire.Policy) {
 			connected := time.Now()
 			poll.Until(r.t, "a policy", func() bool {
-				hb := wire.Presence{Agent: welcome.Agent, Connected: connected, Policy: wire.PolicyStatus{Digest: digest, Awaited: true}}
+				hb := wire.Presence{
+					Agent:     welcome.Agent,
+					Connected: connected,
+					Policy:    wire.PolicyStatus{Digest: digest, Awaited: true},
+				}
 				a.send(session, wire.KindPresence, bus.TopicPresence, hb)
 				select {
 				case d := <-deliveries:

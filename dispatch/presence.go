@@ -47,9 +47,15 @@ const lateFactor = 3
 
 func newPresence(heartbeat time.Duration, now time.Time) *presence {
 	return &presence{
-		heartbeat: heartbeat, startedAt: now, stopped: map[string]stoppedConnection{},
-		verified: map[string]verifiedHeartbeat{}, caughtUp: map[string]time.Time{},
-		seen: map[string]lastSeen{}, connected: map[string][]connection{}, unrecorded: map[string]agents.Transition{}, wake: make(chan struct{}, 1),
+		heartbeat:  heartbeat,
+		startedAt:  now,
+		stopped:    map[string]stoppedConnection{},
+		verified:   map[string]verifiedHeartbeat{},
+		caughtUp:   map[string]time.Time{},
+		seen:       map[string]lastSeen{},
+		connected:  map[string][]connection{},
+		unrecorded: map[string]agents.Transition{},
+		wake:       make(chan struct{}, 1),
 	}
 }
 
@@ -130,7 +136,8 @@ func (p *presence) markSeen(agentID, hub string, hb wire.Presence, now time.Time
 	started := hb.Started
 	p.mu.Lock()
 	defer p.mu.Unlock()
-	if s, ok := p.stopped[agentID]; ok && (started.IsZero() || (s.started.Equal(started) && s.opened.Equal(hb.Connected))) {
+	if s, ok := p.stopped[agentID]; ok &&
+		(started.IsZero() || (s.started.Equal(started) && s.opened.Equal(hb.Connected))) {
 		return false
 	}
 	delete(p.stopped, agentID)
@@ -139,9 +146,17 @@ func (p *presence) markSeen(agentID, hub string, hb wire.Presence, now time.Time
 		started = last.started
 	}
 	p.seen[agentID] = lastSeen{at: now, hub: hub, started: started}
-	connected := !known || last.hub != hub || !last.started.Equal(started) || now.Sub(last.at) > maxMissedHeartbeats*p.heartbeat
+	connected := !known || last.hub != hub || !last.started.Equal(started) ||
+		now.Sub(last.at) > maxMissedHeartbeats*p.heartbeat
 	if connected || hb.Version != "" {
-		t := agents.Transition{AgentID: agentID, Up: true, Version: hb.Version, Journal: hb.Journal, Problem: hb.Problem, Started: hb.Started}
+		t := agents.Transition{
+			AgentID: agentID,
+			Up:      true,
+			Version: hb.Version,
+			Journal: hb.Journal,
+			Problem: hb.Problem,
+			Started: hb.Started,
+		}
 		t.Pause = model.AgentPause{Until: hb.Policy.PausedUntil, Local: hb.Policy.LocalPause}
 		if !hb.Connected.IsZero() {
 			all := addHeartbeat(p.connected[agentID], hb, p.heartbeat, now)
@@ -161,7 +176,9 @@ func (p *presence) markStopped(agentID string, hb wire.Presence, done func()) bo
 	p.mu.Lock()
 	defer p.mu.Unlock()
 	copied := isCopied(p.connected[agentID], p.heartbeat)
-	p.connected[agentID] = slices.DeleteFunc(p.connected[agentID], func(c connection) bool { return c.opened.Equal(hb.Connected) })
+	p.connected[agentID] = slices.DeleteFunc(p.connected[agentID], func(c connection) bool {
+		return c.opened.Equal(hb.Connected)
+	})
 	if s, ok := p.seen[agentID]; copied || (ok && !s.started.IsZero() && !s.started.Equal(hb.Started)) {
 		return false
 	}
@@ -283,7 +300,8 @@ func (d *Dispatcher) runPresence(ctx context.Context) error {
 			}
 			for _, t := range ts {
 				if t.Copied {
-					d.log.Warn("two machines run the same agent; it gets no orders until one of them stops, or muster machine separate separates them", "agent", t.AgentID)
+					d.log.Warn("two machines run the same agent; it gets no orders until one of them stops, "+
+						"or muster machine separate separates them", "agent", t.AgentID)
 				}
 			}
 		}
@@ -293,8 +311,8 @@ func (d *Dispatcher) runPresence(ctx context.Context) error {
 	}
 }
 
-// recordTransitions commits transitions. If they do not fit one commit, or one is invalid, it commits each half. It returns temporary
-// errors only; then some may be recorded.
+// recordTransitions commits transitions. If they do not fit one commit, or one is invalid, it commits each half. It
+// returns temporary errors only; then some may be recorded.
 func (d *Dispatcher) recordTransitions(ctx context.Context, ts []agents.Transition) error {
 	err := d.cfg.Store.Update(ctx, func(tx *state.Tx) error { return agents.RecordPresence(tx, ts) })
 	if err == nil || transient(err) {

@@ -15,7 +15,8 @@ import (
 	"github.com/muster-hq/muster/internal/poll"
 )
 
-// TestInvalidHeartbeatDelaysNoOther sends a heartbeat that cannot be committed together with those of others, nor alone.
+// TestInvalidHeartbeatDelaysNoOther sends a heartbeat that cannot be committed together with those of others, nor
+// alone.
 func TestInvalidHeartbeatDelaysNoOther(t *testing.T) {
 	t.Parallel()
 	inVirtualTime(t, func(t *testing.T, r *rig) {
@@ -26,10 +27,18 @@ func TestInvalidHeartbeatDelaysNoOther(t *testing.T) {
 		good.enroll(tok, "good")
 		session, _ := bad.connect()
 		for _, version := range []string{strings.Repeat("1", 300<<10), "1\n2"} {
-			bad.send(session, wire.KindPresence, bus.TopicPresence, wire.Presence{Agent: bad.id, Version: version, Started: time.Now()})
+			bad.send(session, wire.KindPresence, bus.TopicPresence, wire.Presence{
+				Agent:   bad.id,
+				Version: version,
+				Started: time.Now(),
+			})
 		}
 		session, _ = good.connect()
-		good.send(session, wire.KindPresence, bus.TopicPresence, wire.Presence{Agent: good.id, Version: "7", Started: time.Now()})
+		good.send(session, wire.KindPresence, bus.TopicPresence, wire.Presence{
+			Agent:   good.id,
+			Version: "7",
+			Started: time.Now(),
+		})
 		poll.Until(r.t, "the other agent's version is recorded", func() bool {
 			p, _ := state.Get[model.Presence](r.db.Local(), good.id)
 			return p.Version == "7"
@@ -51,7 +60,13 @@ func TestManyAgentsAreLostAtOnce(t *testing.T) {
 			r.update(func(tx *state.Tx) error {
 				for i := range 50 {
 					name := fmt.Sprintf("h%d-%d", batch, i)
-					if _, err := orchestrate.Enroll(tx, orchestrate.Enrollment{TokenID: tok.ID, AgentID: name, PublicKey: r.keys.Signing, SealingKey: make([]byte, 32), Name: name}); err != nil {
+					if _, err := orchestrate.Enroll(tx, orchestrate.Enrollment{
+						TokenID:    tok.ID,
+						AgentID:    name,
+						PublicKey:  r.keys.Signing,
+						SealingKey: make([]byte, 32),
+						Name:       name,
+					}); err != nil {
 						return err
 					}
 				}
@@ -126,7 +141,10 @@ func TestNextLeaderRecordsStopMessage(t *testing.T) {
 					p, _ := state.Get[model.Presence](r.db.Local(), a.id)
 					return p
 				}
-				poll.Until(r.t, "the agent is up", func() bool { p := presence(); return p != nil && p.Up && p.Version == "v1" })
+				poll.Until(r.t, "the agent is up", func() bool {
+					p := presence()
+					return p != nil && p.Up && p.Version == "v1"
+				})
 				f.fail.Store(&failure)
 				f.tries.Store(0)
 				a.send(s, wire.KindPresence, bus.TopicPresence, wire.Presence{Agent: a.id, Started: started, Stopping: true})

@@ -43,7 +43,12 @@ type pendingQuery struct {
 
 // newPendingQueries returns room for so many queries.
 func newPendingQueries(most int) *pendingQueries {
-	a := &pendingQueries{byID: map[string]*pendingQuery{}, perAgent: map[string]int{}, places: limits.NewShares(most), stopped: make(chan struct{})}
+	a := &pendingQueries{
+		byID:     map[string]*pendingQuery{},
+		perAgent: map[string]int{},
+		places:   limits.NewShares(most),
+		stopped:  make(chan struct{}),
+	}
 	a.stop = sync.OnceFunc(func() { close(a.stopped) })
 	return a
 }
@@ -54,7 +59,11 @@ func (s *pendingQueries) add(q *pendingQuery) (done func(), err error) {
 	defer s.mu.Unlock()
 	agent := q.query.Agent
 	if s.perAgent[agent] >= maxQueriesPerAgent || !s.places.Take(1, q.orgID) {
-		return nil, &model.Error{Code: model.Unavailable, RetryAfter: queryRetryAfter, Messages: []string{"too many pending queries to agents: try again in a moment"}}
+		return nil, &model.Error{
+			Code:       model.Unavailable,
+			RetryAfter: queryRetryAfter,
+			Messages:   []string{"too many pending queries to agents: try again in a moment"},
+		}
 	}
 	s.byID[q.query.ID] = q
 	s.perAgent[agent]++
@@ -94,10 +103,20 @@ func (d *Dispatcher) Query(ctx context.Context, hostID string, q wire.Question) 
 	if err != nil {
 		return wire.Answer{}, fmt.Errorf("query: %w", err)
 	}
-	out := &pendingQuery{orgID: a.OrgID, key: key, answer: make(chan wire.Answer, 1), query: wire.Query{
-		ID: rand.Text(), Agent: a.ID, Epoch: view.Epoch(), Issued: view.Now(), Expires: view.Now().Add(time.Until(deadline)), Question: q,
-		AnswerKey: key.PublicKey().Bytes(),
-	}}
+	out := &pendingQuery{
+		orgID:  a.OrgID,
+		key:    key,
+		answer: make(chan wire.Answer, 1),
+		query: wire.Query{
+			ID:        rand.Text(),
+			Agent:     a.ID,
+			Epoch:     view.Epoch(),
+			Issued:    view.Now(),
+			Expires:   view.Now().Add(time.Until(deadline)),
+			Question:  q,
+			AnswerKey: key.PublicKey().Bytes(),
+		},
+	}
 	done, err := d.queries.add(out)
 	if err != nil {
 		return wire.Answer{}, err
@@ -115,7 +134,9 @@ func (d *Dispatcher) Query(ctx context.Context, hostID string, q wire.Question) 
 }
 
 // awaitAnswer publishes a query until it is answered.
-func (d *Dispatcher) awaitAnswer(ctx context.Context, hostID string, q *pendingQuery, body []byte) (wire.Answer, error) {
+func (d *Dispatcher) awaitAnswer(
+	ctx context.Context, hostID string, q *pendingQuery, body []byte,
+) (wire.Answer, error) {
 	var wg sync.WaitGroup
 	defer wg.Wait()
 	ctx, cancel := context.WithCancel(ctx)
@@ -137,8 +158,13 @@ func (d *Dispatcher) awaitAnswer(ctx context.Context, hostID string, q *pendingQ
 			return wire.Answer{}, ErrStopped
 		case <-ctx.Done():
 			timer.Stop()
-			return wire.Answer{}, &model.Error{Code: model.Unavailable, Err: ctx.Err(), RetryAfter: queryRetryAfter, Messages: []string{
-				"the agent of the host did not answer in time: check that the machine is reachable, and try again"}}
+			return wire.Answer{}, &model.Error{
+				Code:       model.Unavailable,
+				Err:        ctx.Err(),
+				RetryAfter: queryRetryAfter,
+				Messages: []string{
+					"the agent of the host did not answer in time: check that the machine is reachable, and try again"},
+			}
 		case <-timer.C:
 		}
 		if a, err := d.reachable(d.cfg.Store.Local(), hostID); err != nil {
@@ -183,7 +209,11 @@ func refusalError(a wire.Answer) error {
 	case wire.RefusedTooLarge:
 		code = model.TooLarge
 	case wire.RefusedBusy:
-		return &model.Error{Code: model.Unavailable, RetryAfter: queryRetryAfter, Messages: []string{"the agent answered: " + a.Text}}
+		return &model.Error{
+			Code:       model.Unavailable,
+			RetryAfter: queryRetryAfter,
+			Messages:   []string{"the agent answered: " + a.Text},
+		}
 	}
 	return model.Errorf(code, "the agent answered: %s", a.Text)
 }

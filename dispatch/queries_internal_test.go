@@ -7,7 +7,8 @@ import (
 	"github.com/muster-hq/muster/dispatch/wire"
 )
 
-// TestUnansweredQueriesOfOneOrganizationBlockNoOther asks the agents of one organization as many questions as it may, without an answer.
+// TestUnansweredQueriesOfOneOrganizationBlockNoOther asks the agents of one organization as many questions as it may,
+// without an answer.
 func TestUnansweredQueriesOfOneOrganizationBlockNoOther(t *testing.T) {
 	t.Parallel()
 	s := newPendingQueries(100)

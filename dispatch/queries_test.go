@@ -112,8 +112,14 @@ func TestQueryIsAnswered(t *testing.T) {
 		t.Errorf("%+v, %v", asked.answer, asked.err)
 	}
 	for code, want := range map[string]model.Code{
-		wire.RefusedNotFound: model.NotFound, wire.RefusedInvalid: model.Invalid, wire.RefusedForbidden: model.Forbidden, wire.RefusedTooLarge: model.TooLarge,
-		wire.RefusedBusy: model.Unavailable, wire.RefusedFailed: model.Conflict, wire.RefusedUnsupported: model.Conflict, "made up": model.Conflict,
+		wire.RefusedNotFound:    model.NotFound,
+		wire.RefusedInvalid:     model.Invalid,
+		wire.RefusedForbidden:   model.Forbidden,
+		wire.RefusedTooLarge:    model.TooLarge,
+		wire.RefusedBusy:        model.Unavailable,
+		wire.RefusedFailed:      model.Conflict,
+		wire.RefusedUnsupported: model.Conflict,
+		"made up":               model.Conflict,
 	} {
 		asked := r.query(host, within)
 		next := a.nextQuery(ds)

@@ -21,9 +21,16 @@ func TestBlockedAndStoppedRabbitMQIsReported(t *testing.T) {
 	b := rabbittest.Start(t, rabbitauth.Handler(bus.NewPolicy(keys{r.db}, bus.PolicyOptions{}), nil))
 	r.stopDispatch()
 	r.brokers = func() []dispatch.Hub {
-		return []dispatch.Hub{{Name: "broker", Title: "the broker", Remedy: "start it", Config: bus.Config{
-			URLs: []string{b.URL}, MinBackoff: 10 * time.Millisecond, MaxBackoff: 50 * time.Millisecond,
-		}}}
+		return []dispatch.Hub{{
+			Name:   "broker",
+			Title:  "the broker",
+			Remedy: "start it",
+			Config: bus.Config{
+				URLs:       []string{b.URL},
+				MinBackoff: 10 * time.Millisecond,
+				MaxBackoff: 50 * time.Millisecond,
+			},
+		}}
 	}
 	w := r.withWarnings()
 	b.Ctl(t, "set_vm_memory_high_watermark", "0")
@@ -31,7 +38,8 @@ func TestBlockedAndStoppedRabbitMQIsReported(t *testing.T) {
 	if !strings.Contains(p.Detail, "memory") {
 		t.Errorf("blocked with the reason %q", p.Detail)
 	}
-	if text := agents.BrokerProblems(r.db.Local())[0]; !strings.Contains(text, "the broker has accepted no messages since 2") || !strings.Contains(text, "free memory") {
+	if text := agents.BrokerProblems(r.db.Local())[0]; !strings.Contains(text,
+		"the broker has accepted no messages since 2") || !strings.Contains(text, "free memory") {
 		t.Errorf("an administrator reads %q", text)
 	}
 	b.Ctl(t, "set_vm_memory_high_watermark", "0.6")

@@ -24,8 +24,8 @@ type verifiedHeartbeat struct {
 	recorded, signing ed25519.PublicKey // the agent's key in the state then, and the one that has signed
 }
 
-// onRepeats handles the report of a hub: each repeat has the effects of the heartbeat that it stands for. The hub is asked for the
-// heartbeats that this leader lacks, so neither side has to know what the other has lost.
+// onRepeats handles the report of a hub: each repeat has the effects of the heartbeat that it stands for. The hub is
+// asked for the heartbeats that this leader lacks, so neither side has to know what the other has lost.
 func (d *Dispatcher) onRepeats(ctx context.Context, l *link, data []byte) error {
 	var repeats, unknown []wire.Repeat
 	if err := json.Unmarshal(data, &repeats); err != nil {
@@ -56,8 +56,8 @@ func (d *Dispatcher) onRepeats(ctx context.Context, l *link, data []byte) error 
 	return nil
 }
 
-// markers are messages that the leader sends itself through the queue of heartbeats. When one arrives, the leader has handled the
-// heartbeats from before it.
+// markers are messages that the leader sends itself through the queue of heartbeats. When one arrives, the leader has
+// handled the heartbeats from before it.
 type markers struct {
 	prefix string // other leaders and links have another one
 	began  time.Time

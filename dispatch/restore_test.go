@@ -39,7 +39,8 @@ func TestRestoreRecordsFinishedChanges(t *testing.T) {
 		}
 	}
 	c := m.waitDone(failed)
-	if c.Tasks[0].Status != model.TaskOK || !strings.Contains(c.Tasks[1].Error, "no such luck") || !strings.HasPrefix(c.Tasks[2].Error, "skipped") || c.Tasks[1].Interrupted {
+	if c.Tasks[0].Status != model.TaskOK || !strings.Contains(c.Tasks[1].Error, "no such luck") ||
+		!strings.HasPrefix(c.Tasks[2].Error, "skipped") || c.Tasks[1].Interrupted {
 		t.Errorf("tasks of the failed change: %+v", c.Tasks)
 	}
 	m.checkNewChangeRuns()
@@ -126,7 +127,8 @@ func TestRestoreRecreatesLaterChanges(t *testing.T) {
 	r.restore(snapshot)
 	poll.Until(r.t, "the agent's sync state", m.inSync)
 	c := r.getChange(done)
-	if c == nil || !c.Done || len(c.Tasks) != 2 || c.Tasks[0].Status != model.TaskOK || !strings.Contains(c.Tasks[1].Error, "no such luck") {
+	if c == nil || !c.Done || len(c.Tasks) != 2 || c.Tasks[0].Status != model.TaskOK ||
+		!strings.Contains(c.Tasks[1].Error, "no such luck") {
 		t.Errorf("the finished change: %+v", c)
 	}
 	if c := r.getChange(slow); c == nil || c.Done || c.OrderNum != num {
@@ -192,7 +194,8 @@ func TestRestoreWhileAgentIsDown(t *testing.T) {
 	if c := m.waitDone(more); c.Failed() {
 		t.Errorf("the change from after the restore: %+v", c)
 	}
-	changes, _ = orchestrate.Changes(r.db.Local(), host.OrgID, m.host, orchestrate.ChangeFilter{Processed: true}, plan.SeeAll)
+	changes, _ = orchestrate.Changes(r.db.Local(), host.OrgID, m.host,
+		orchestrate.ChangeFilter{Processed: true}, plan.SeeAll)
 	if changes[0].Waiting+changes[1].Waiting != "" {
 		t.Errorf("the changes still show a reason: %+v", changes)
 	}
@@ -317,7 +320,14 @@ func TestRestoreWaitsForSyncState(t *testing.T) {
 	})
 	// A reply to an unknown order is not confirmed, since the order may become known later.
 	a.send(s, wire.KindResult, bus.TopicReply, oneStep(o.ID, 1, wire.StepResult{Status: wire.StatusOK}))
-	a.send(s, wire.KindAlert, bus.TopicAlert, wire.Alert{Agent: a.id, Sequence: 2, Collection: "files", Resource: "/x", Compliant: true, At: time.Now()})
+	a.send(s, wire.KindAlert, bus.TopicAlert, wire.Alert{
+		Agent:      a.id,
+		Sequence:   2,
+		Collection: "files",
+		Resource:   "/x",
+		Compliant:  true,
+		At:         time.Now(),
+	})
 	for asked, confirmed := false, false; !asked || !confirmed; {
 		m := a.nextMessage(ds)
 		var q wire.Receipt

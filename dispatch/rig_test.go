@@ -95,19 +95,36 @@ func newRigWithLimits(t *testing.T, ofHub limits.Limits) *rig {
 	return startRig(t, ofHub, net.Listen, new(net.Dialer).DialContext)
 }
 
-func startRig(t *testing.T, ofHub limits.Limits, listen func(network, addr string) (net.Listener, error), dial dialFunc) *rig {
+func startRig(
+	t *testing.T,
+	ofHub limits.Limits,
+	listen func(network, addr string) (net.Listener, error),
+	dial dialFunc,
+) *rig {
 	t.Helper()
 	ports, err := freeport.Take("127.0.0.1", 2) // restarted hubs use the same ports
 	if err != nil {
 		t.Fatal(err)
 	}
 	ctx, cancel := context.WithCancel(t.Context())
-	r := &rig{t: t, ctx: ctx, db: statetest.New(t, orchestrate.Tables()...), term: 1, heartbeat: 200 * time.Millisecond, limits: ofHub, log: slog.New(slog.DiscardHandler)}
+	r := &rig{
+		t:         t,
+		ctx:       ctx,
+		db:        statetest.New(t, orchestrate.Tables()...),
+		term:      1,
+		heartbeat: 200 * time.Millisecond,
+		limits:    ofHub,
+		log:       slog.New(slog.DiscardHandler),
+	}
 	r.addr = fmt.Sprint("127.0.0.1:", ports[0])
 	r.trusted = fmt.Sprint("127.0.0.1:", ports[1])
 	r.listen = listen
 	r.dial = dial
-	t.Cleanup(func() { r.stopDispatch(); cancel(); r.hub.Load().Close() })
+	t.Cleanup(func() {
+		r.stopDispatch()
+		cancel()
+		r.hub.Load().Close()
+	})
 	r.update(func(tx *state.Tx) error {
 		org, err := orchestrate.CreateOrganization(tx, model.Organization{Name: "acme"}, "", false)
 		if err != nil {
@@ -137,7 +154,8 @@ func (r *rig) update(fn func(tx *state.Tx) error) {
 // startHub starts an empty hub at the rig's address.
 func (r *rig) startHub() {
 	r.t.Helper()
-	listen := func(addr string) (ln net.Listener) { // a process that was just started may still have a copy of the last listener
+	// A process that was just started may still have a copy of the last listener.
+	listen := func(addr string) (ln net.Listener) {
 		poll.Until(r.t, "the port "+addr, func() bool {
 			var err error
 			ln, err = r.listen("tcp", addr)
@@ -147,7 +165,12 @@ func (r *rig) startHub() {
 	}
 	ln := listen(r.addr)
 	inner := listen(r.trusted)
-	h := hub.New(hub.Config{Auth: bus.NewPolicy(keys{r.db}, bus.PolicyOptions{}), Log: slog.New(slog.DiscardHandler), Limits: r.limits, ReportRepeats: 20 * time.Millisecond})
+	h := hub.New(hub.Config{
+		Auth:          bus.NewPolicy(keys{r.db}, bus.PolicyOptions{}),
+		Log:           slog.New(slog.DiscardHandler),
+		Limits:        r.limits,
+		ReportRepeats: 20 * time.Millisecond,
+	})
 	go h.ServeTrusted(r.ctx, inner)
 	r.hub.Store(h)
 	go h.Serve(r.ctx, ln, nil)
@@ -161,8 +184,14 @@ func (r *rig) startDispatch() {
 		store = r.store
 	}
 	d := dispatch.New(dispatch.Config{
-		Term: r.term, Store: store, Log: r.log, HubsInterval: 20 * time.Millisecond, ProbeInterval: r.probe,
-		Heartbeat: r.heartbeat, MinBackoff: 100 * time.Millisecond, MaxBackoff: 400 * time.Millisecond,
+		Term:          r.term,
+		Store:         store,
+		Log:           r.log,
+		HubsInterval:  20 * time.Millisecond,
+		ProbeInterval: r.probe,
+		Heartbeat:     r.heartbeat,
+		MinBackoff:    100 * time.Millisecond,
+		MaxBackoff:    400 * time.Millisecond,
 		Hubs: func() []dispatch.Hub {
 			if r.brokers != nil {
 				return r.brokers()
@@ -183,11 +212,16 @@ func (r *rig) startDispatch() {
 
 // makeHub returns a hub that is connected to by dial.
 func (r *rig) makeHub(name string, dial func(ctx context.Context) (net.Conn, error)) dispatch.Hub {
-	return dispatch.Hub{Name: name, Config: bus.Config{
-		URLs: []string{"amqp://hub"}, MinBackoff: 10 * time.Millisecond, MaxBackoff: 50 * time.Millisecond,
-		Login:   func(context.Context) (string, string, error) { return bus.UserOrchestrator, "", nil },
-		NetDial: func(ctx context.Context, _, _ string) (net.Conn, error) { return dial(ctx) },
-	}}
+	return dispatch.Hub{
+		Name: name,
+		Config: bus.Config{
+			URLs:       []string{"amqp://hub"},
+			MinBackoff: 10 * time.Millisecond,
+			MaxBackoff: 50 * time.Millisecond,
+			Login:      func(context.Context) (string, string, error) { return bus.UserOrchestrator, "", nil },
+			NetDial:    func(ctx context.Context, _, _ string) (net.Conn, error) { return dial(ctx) },
+		},
+	}
 }
 
 // dialTrusted opens a connection that the hub accepts as the orchestrator's.
@@ -223,9 +257,17 @@ func (r *rig) newToken(uses int) wire.EnrollToken {
 	r.t.Helper()
 	seed := make([]byte, ed25519.SeedSize)
 	rand.Read(seed)
-	tok := wire.EnrollToken{ID: strings.ToLower(rand.Text()), Seed: seed, Key: r.keys.Signing, OrgID: r.org, Organization: "acme", Environment: "prod"}
+	tok := wire.EnrollToken{
+		ID:           strings.ToLower(rand.Text()),
+		Seed:         seed,
+		Key:          r.keys.Signing,
+		OrgID:        r.org,
+		Organization: "acme",
+		Environment:  "prod",
+	}
 	r.update(func(tx *state.Tx) error {
-		_, err := orchestrate.CreateEnrollToken(tx, r.env, tok.ID, tok.PrivateKey().Public().(ed25519.PublicKey), uses, time.Time{}, "test")
+		_, err := orchestrate.CreateEnrollToken(tx, r.env, tok.ID,
+			tok.PrivateKey().Public().(ed25519.PublicKey), uses, time.Time{}, "test")
 		return err
 	})
 	return tok
@@ -262,7 +304,8 @@ func (a *FakeAgent) open(data []byte, kind wire.Kind, into any) error {
 	return err
 }
 
-// sign returns a message of the agent. It is encrypted unless it is a heartbeat, which gets the agent's keys if it has none.
+// sign returns a message of the agent. It is encrypted unless it is a heartbeat, which gets the agent's keys if it has
+// none.
 func (a *FakeAgent) sign(kind wire.Kind, body any) []byte {
 	b, err := a.keys().Seal(kind, body)
 	if p, ok := body.(wire.Presence); ok {
@@ -279,12 +322,16 @@ func (a *FakeAgent) sign(kind wire.Kind, body any) []byte {
 
 func (a *FakeAgent) dial(user string, key ed25519.PrivateKey) *bus.Session {
 	a.r.t.Helper()
-	c, err := bus.New(bus.Config{URLs: []string{"amqp://" + a.r.addr}, NetDial: a.r.dial, Log: slog.New(slog.DiscardHandler),
+	c, err := bus.New(bus.Config{
+		URLs:    []string{"amqp://" + a.r.addr},
+		NetDial: a.r.dial,
+		Log:     slog.New(slog.DiscardHandler),
 		Login: func(context.Context) (string, string, error) {
 			n := uint64(time.Now().UnixNano()) + a.counter.Add(1)
 			pw, err := wire.SignLogin(user, n, time.Now(), key)
 			return user, pw, err
-		}})
+		},
+	})
 	if err != nil {
 		a.r.t.Fatal(err)
 	}
@@ -313,7 +360,12 @@ func (a *FakeAgent) enroll(tok wire.EnrollToken, name string) (w wire.Welcome, r
 	if err != nil {
 		t.Fatal(err)
 	}
-	body, err := wire.SignEnroll(tok, a.key, wire.Enroll{Name: name, SealingKey: a.sealingKey(), ReplyTo: queue, At: time.Now()})
+	body, err := wire.SignEnroll(tok, a.key, wire.Enroll{
+		Name:       name,
+		SealingKey: a.sealingKey(),
+		ReplyTo:    queue,
+		At:         time.Now(),
+	})
 	if err != nil {
 		t.Fatal(err)
 	}
@@ -415,7 +467,14 @@ func (r *rig) queueChange(a *FakeAgent, n int) string {
 		agent, _ := state.Get[model.Agent](tx, a.id)
 		d := plan.Draft{Description: "a change"}
 		for i := range n {
-			d.Tasks = append(d.Tasks, model.Task{OrderNum: i, Description: "step", Status: model.TaskPending, Collection: "files", Resource: "/x", Verb: "apply"})
+			d.Tasks = append(d.Tasks, model.Task{
+				OrderNum:    i,
+				Description: "step",
+				Status:      model.TaskPending,
+				Collection:  "files",
+				Resource:    "/x",
+				Verb:        "apply",
+			})
 		}
 		c, err := orchestrate.QueueChange(tx, agent.HostID, d)
 		if err == nil {

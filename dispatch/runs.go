@@ -17,7 +17,8 @@ import (
 )
 
 const (
-	// collectTTL is how long an agent accepts a request. It is short, so that a request in a queue hardly outlasts a canceled run.
+	// collectTTL is how long an agent accepts a request. It is short, so that a request in a queue hardly outlasts a
+	// canceled run.
 	collectTTL = 2 * time.Minute
 	// runsPerAgent is how many runs an agent is asked for at once. Its queue also holds orders.
 	runsPerAgent = 8
@@ -25,7 +26,8 @@ const (
 	requestsPerRound = 2000
 )
 
-// runSender asks the online hosts of open runs until their answers are recorded. It stores nothing: a new leader asks them all.
+// runSender asks the online hosts of open runs until their answers are recorded. It stores nothing: a new leader asks
+// them all.
 type runSender struct {
 	d        *Dispatcher
 	runs     []inventory.Run // keeps their lists of hosts decoded
@@ -64,8 +66,8 @@ func (d *Dispatcher) runRuns(ctx context.Context) error {
 	return nil
 }
 
-// findDue returns the requests to send now, and whether more are due. It forgets the attempts of agents that are offline, so they are
-// asked as soon as they return.
+// findDue returns the requests to send now, and whether more are due. It forgets the attempts of agents that are
+// offline, so they are asked as soon as they return.
 func (s *runSender) findDue(view *state.View) (due []runRequest, more bool) {
 	rows := state.List[model.RunRow](view, model.OpenRuns)
 	slices.SortFunc(rows, inventory.NewestFirst)
@@ -108,7 +110,8 @@ func (s *runSender) findDue(view *state.View) (due []runRequest, more bool) {
 	return due, more
 }
 
-// agentToAsk returns the agent of a host if it is online. For a host that cannot answer, it records the reason as the response.
+// agentToAsk returns the agent of a host if it is online. For a host that cannot answer, it records the reason as the
+// response.
 func (s *runSender) agentToAsk(view *state.View, run *model.RunRow, hostID string) *model.Agent {
 	reason := "the host no longer has an agent"
 	if a, ok := state.Find[model.Agent](view, model.AgentOfHost(hostID)); ok {
@@ -121,7 +124,13 @@ func (s *runSender) agentToAsk(view *state.View, run *model.RunRow, hostID strin
 		}
 		reason = agents.Problem(view, hostID)
 	}
-	s.d.answers.add(run.OrgID, inventory.Answer{HostID: hostID, RunID: run.ID, Command: run.Command, Refused: true, Error: reason})
+	s.d.answers.add(run.OrgID, inventory.Answer{
+		HostID:  hostID,
+		RunID:   run.ID,
+		Command: run.Command,
+		Refused: true,
+		Error:   reason,
+	})
 	return nil
 }
 
@@ -153,7 +162,8 @@ func (s *runSender) send(ctx context.Context, view *state.View, due []runRequest
 
 // encodeCollect returns the encrypted request for a command.
 func (d *Dispatcher) encodeCollect(view *state.View, a *model.Agent, runID, command string) ([]byte, error) {
-	now := view.WithTime(time.Now()).Now() // Issued is a committed time, since the agent's clock follows it and never goes back
+	// Issued is a committed time, since the agent's clock follows it and never goes back
+	now := view.WithTime(time.Now()).Now()
 	c := wire.Collect{Run: runID, Command: command, Epoch: view.Epoch(), Issued: view.Now(), Expires: now.Add(collectTTL)}
 	if doc, ok := inventory.Get(view, a.HostID, command); ok {
 		c.Known = doc.Latest.Digest
@@ -161,8 +171,8 @@ func (d *Dispatcher) encodeCollect(view *state.View, a *model.Agent, runID, comm
 	return seal(view, a, wire.KindCollect, c)
 }
 
-// runCleanup deletes old runs and old sealing keys every minute, and old versions of documents every hour. It also marks old
-// package indexes.
+// runCleanup deletes old runs and old sealing keys every minute, and old versions of documents every hour. It also
+// marks old package indexes.
 func (d *Dispatcher) runCleanup(ctx context.Context) error {
 	var cleaned state.Position
 	for minute := 0; ; minute++ {
@@ -171,7 +181,8 @@ func (d *Dispatcher) runCleanup(ctx context.Context) error {
 			return nil
 		}
 		view := d.cfg.Store.Local().WithTime(time.Now())
-		err := errors.Join(inventory.CleanRuns(ctx, d.cfg.Store, view, cleaned), agents.DeleteOldSealingKeys(ctx, d.cfg.Store, view))
+		err := errors.Join(inventory.CleanRuns(ctx, d.cfg.Store, view, cleaned),
+			agents.DeleteOldSealingKeys(ctx, d.cfg.Store, view))
 		if err == nil {
 			cleaned = view.Position()
 		}

@@ -39,7 +39,10 @@ func TestInventoryIsRequestedUntilRecorded(t *testing.T) {
 	value := []byte(`{"os":"debian"}`)
 	digest := state.Digest(value)
 
-	a.send(s, wire.KindPresence, bus.TopicPresence, wire.Presence{Agent: a.id, Inventory: wire.NativeDigests{Facts: digest[:16]}})
+	a.send(s, wire.KindPresence, bus.TopicPresence, wire.Presence{
+		Agent:     a.id,
+		Inventory: wire.NativeDigests{Facts: digest[:16]},
+	})
 	a.sendDocument(s, wire.Document{Command: a.nextCollect(ds, "").Command, Value: value})
 	poll.Until(r.t, "the facts", func() bool { return inventory.Has(r.db.Local(), agent.HostID, "facts") })
 

@@ -22,9 +22,11 @@ func (o *outbox) findOutOfSync() {
 	}
 }
 
-// requestSyncStates sends the sync requests that are due, and those to the agents in due. It reads nothing about the others. It returns
-// next, or the time of the next request if that is earlier.
-func (o *outbox) requestSyncStates(ctx context.Context, view *state.View, due map[string]bool, now, next time.Time) time.Time {
+// requestSyncStates sends the sync requests that are due, and those to the agents in due. It reads nothing about the
+// others. It returns next, or the time of the next request if that is earlier.
+func (o *outbox) requestSyncStates(
+	ctx context.Context, view *state.View, due map[string]bool, now, next time.Time,
+) time.Time {
 	for id := range due {
 		if a := o.outOfSync[id]; a != nil {
 			a.wait = o.d.cfg.MinBackoff
@@ -109,19 +111,35 @@ func (d *Dispatcher) onSyncState(ctx context.Context, data []byte) (*model.Agent
 			return nil, fmt.Errorf("record the sync state of agent %s: %w", a.ID, err)
 		}
 	}
-	d.log.Info("agent reported its sync state", "agent", a.ID, "journal", s.Journal, "highest", s.Highest, "orders", len(s.Orders), "complete", reported.Complete)
+	d.log.Info("agent reported its sync state", "agent", a.ID, "journal", s.Journal, "highest", s.Highest,
+		"orders", len(s.Orders), "complete", reported.Complete)
 	return a, nil
 }
 
 // syncState converts a sync state from the bus for package agents.
 func syncState(s wire.SyncState) agents.SyncState {
 	out := agents.SyncState{
-		Epoch: s.Epoch, Above: s.Above, Journal: s.Journal, Floor: s.Floor, Highest: s.Highest, Digest: s.Digest, Complete: s.Complete(), AlertsReset: s.AlertsReset,
+		Epoch:       s.Epoch,
+		Above:       s.Above,
+		Journal:     s.Journal,
+		Floor:       s.Floor,
+		Highest:     s.Highest,
+		Digest:      s.Digest,
+		Complete:    s.Complete(),
+		AlertsReset: s.AlertsReset,
 	}
 	for _, h := range s.Orders {
 		o := agents.HeldOrder{
-			ID: h.ID, ChangeID: h.ChangeID, ChangeNum: h.ChangeNum, Epoch: h.Epoch, Term: h.Term, Sequence: h.Sequence,
-			Issued: h.Issued, Expires: h.Expires, Done: h.Done, Total: len(h.Steps),
+			ID:        h.ID,
+			ChangeID:  h.ChangeID,
+			ChangeNum: h.ChangeNum,
+			Epoch:     h.Epoch,
+			Term:      h.Term,
+			Sequence:  h.Sequence,
+			Issued:    h.Issued,
+			Expires:   h.Expires,
+			Done:      h.Done,
+			Total:     len(h.Steps),
 		}
 		text := h.Error
 		for i, letter := range []byte(h.Steps) {

@@ -11,8 +11,8 @@ import (
 	"github.com/muster-hq/muster/internal/limits"
 )
 
-// inVirtualTime runs a test with a rig in a synctest bubble. Heartbeats and timeouts take no real time there, and a busy
-// machine cannot delay them.
+// inVirtualTime runs a test with a rig in a synctest bubble. Heartbeats and timeouts take no real time there, and a
+// busy machine cannot delay them.
 func inVirtualTime(t *testing.T, test func(t *testing.T, r *rig)) {
 	t.Helper()
 	synctest.Test(t, func(t *testing.T) {
@@ -89,5 +89,8 @@ func (l *memoryListener) Accept() (net.Conn, error) {
 	}
 }
 
-func (l *memoryListener) Close() error   { l.stop(); return nil }
+func (l *memoryListener) Close() error {
+	l.stop()
+	return nil
+}
 func (l *memoryListener) Addr() net.Addr { return &net.TCPAddr{IP: net.IPv4(127, 0, 0, 1)} }

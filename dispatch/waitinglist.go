@@ -30,10 +30,14 @@ type waitingList struct {
 }
 
 func newWaitingList() *waitingList {
-	return &waitingList{byOrg: map[string]map[string]map[string]orchestrate.Candidate{}, places: limits.NewShares(maxPending)}
+	return &waitingList{
+		byOrg:  map[string]map[string]map[string]orchestrate.Candidate{},
+		places: limits.NewShares(maxPending),
+	}
 }
 
-// network returns what counts as one address: an IPv4 address, or an IPv6 network of 64 bits, which one machine can use.
+// network returns what counts as one address: an IPv4 address, or an IPv6 network of 64 bits, which one machine can
+// use.
 func network(a netip.Addr) netip.Prefix {
 	p, _ := a.Prefix(min(a.BitLen(), 64)) // zero for no address
 	return p
@@ -102,7 +106,9 @@ func (w *waitingList) drop(orgID string, gone func(orchestrate.Candidate) bool) 
 }
 
 // list implements Dispatcher.Pending.
-func (w *waitingList) list(r state.Reader, now time.Time, orgID, envID string, codes []string) (out []orchestrate.Candidate) {
+func (w *waitingList) list(
+	r state.Reader, now time.Time, orgID, envID string, codes []string,
+) (out []orchestrate.Candidate) {
 	w.mu.Lock()
 	defer w.mu.Unlock()
 	w.drop(orgID, func(c orchestrate.Candidate) bool {
@@ -125,8 +131,8 @@ func (w *waitingList) list(r state.Reader, now time.Time, orgID, envID string, c
 	return out
 }
 
-// Pending returns the machines with these codes that wait to join an environment, in no order. If codes is nil it returns all,
-// without their inventories.
+// Pending returns the machines with these codes that wait to join an environment, in no order. If codes is nil it
+// returns all, without their inventories.
 func (d *Dispatcher) Pending(orgID, envID string, codes []string) []orchestrate.Candidate {
 	return d.waiting.list(d.cfg.Store.Local(), time.Now(), orgID, envID, codes)
 }

@@ -7,8 +7,8 @@ import (
 	"github.com/muster-hq/muster/internal/limits"
 )
 
-// workQueues runs functions in other goroutines: those with the same key one after the other in the order of add, and those of
-// different organizations in turns. What waits is limited for each sender, so add never waits.
+// workQueues runs functions in other goroutines: those with the same key one after the other in the order of add, and
+// those of different organizations in turns. What waits is limited for each sender, so add never waits.
 type workQueues struct {
 	turns  *limits.Turns  // of organizations
 	places *limits.Shares // of organizations, and the senders in them
@@ -27,7 +27,9 @@ const placeBytes = 16 << 10
 
 func newWorkQueues(workers, places int) *workQueues {
 	return &workQueues{
-		turns: limits.NewTurns(workers, max(1, workers*3/4), places), places: limits.NewShares(places), queues: map[string][]func(){},
+		turns:  limits.NewTurns(workers, max(1, workers*3/4), places),
+		places: limits.NewShares(places),
+		queues: map[string][]func(){},
 	}
 }
 
@@ -41,8 +43,8 @@ func (w *workQueues) run(ctx context.Context) error {
 	return nil
 }
 
-// add queues work on a message of size bytes behind earlier work with the same key. It returns false if too much of the sender's work
-// waits. The work must call done once the broker no longer holds the message for this process.
+// add queues work on a message of size bytes behind earlier work with the same key. It returns false if too much of the
+// sender's work waits. The work must call done once the broker no longer holds the message for this process.
 func (w *workQueues) add(ctx context.Context, from sender, key string, size int, work func(done func())) bool {
 	places := 1 + size/placeBytes
 	if !w.places.Take(places, from.organization, from.id) {

@@ -15,12 +15,18 @@ func TestOrganizationsTakeTurns(t *testing.T) {
 		ctx, cancel := context.WithCancel(t.Context())
 		w := newWorkQueues(8, 1000)
 		ended := make(chan struct{})
-		go func() { _ = w.run(ctx); close(ended) }()
+		go func() {
+			_ = w.run(ctx)
+			close(ended)
+		}()
 		stuck := make(chan struct{})
 		accepted := 0
 		for i := range 5000 {
 			id := fmt.Sprint(i % 100)
-			if w.add(ctx, sender{"busy", id}, id, 100, func(done func()) { <-stuck; done() }) {
+			if w.add(ctx, sender{"busy", id}, id, 100, func(done func()) {
+				<-stuck
+				done()
+			}) {
 				accepted++
 			}
 		}
@@ -30,7 +36,12 @@ func TestOrganizationsTakeTurns(t *testing.T) {
 		var mu sync.Mutex
 		var order []int
 		for i := range 10 {
-			if !w.add(ctx, sender{"quiet", "a"}, "a", 100, func(done func()) { mu.Lock(); order = append(order, i); mu.Unlock(); done() }) {
+			if !w.add(ctx, sender{"quiet", "a"}, "a", 100, func(done func()) {
+				mu.Lock()
+				order = append(order, i)
+				mu.Unlock()
+				done()
+			}) {
 				t.Error("no place for another organization")
 			}
 		}

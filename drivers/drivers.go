@@ -1,6 +1,6 @@
-// Package drivers defines the interface between provisioning and the systems that create machines, such as a hypervisor or a cloud.
-// Every driver implements Driver. Further abilities are optional interfaces, which callers detect by type assertion.
-// Package drivertest has the tests that every driver must pass, and DESIGN.md explains the design.
+// Package drivers defines the interface between provisioning and the systems that create machines, such as a hypervisor
+// or a cloud. Every driver implements Driver. Further abilities are optional interfaces, which callers detect by type
+// assertion. Package drivertest has the tests that every driver must pass, and DESIGN.md explains the design.
 package drivers
 
 import (
@@ -15,18 +15,19 @@ import (
 	"github.com/muster-hq/muster/internal/limits"
 )
 
-// Driver creates machines on platforms of one class. Its methods are called concurrently, but a leader makes only one changing call
-// at a time for each machine. Any call may be repeated, even if it took effect and its result was lost. Call.Key identifies the machine.
+// Driver creates machines on platforms of one class. Its methods are called concurrently, but a leader makes only one
+// changing call at a time for each machine. Any call may be repeated, even if it took effect and its result was lost.
+// Call.Key identifies the machine.
 //
-// Errors are temporary and the call is retried, unless they are wrapped with Final. Users see the messages, so these must say
-// what to change and contain no secrets.
+// Errors are temporary and the call is retried, unless they are wrapped with Final. Users see the messages, so these
+// must say what to change and contain no secrets.
 type Driver interface {
 	// Describe returns the description of the driver. It does not contact the platform.
 	Describe() Description
-	// Create performs the next step of creating the machine, and finds that step by inspecting the platform. While it returns
-	// Preparing it is called again: immediately if Step or Progress changed, otherwise after a pause or an event. It must return
-	// within seconds unless it reports progress. If it detects that the machine was destroyed, it returns a final error;
-	// with the state Gone, the next provisioning gets a new key.
+	// Create performs the next step of creating the machine, and finds that step by inspecting the platform. While it
+	// returns Preparing it is called again: immediately if Step or Progress changed, otherwise after a pause or an event.
+	// It must return within seconds unless it reports progress. If it detects that the machine was destroyed, it returns a
+	// final error; with the state Gone, the next provisioning gets a new key.
 	Create(ctx context.Context, c Call, s Spec) (Machine, error)
 	// Status returns the current state of the machine. For a machine that does not exist it returns Gone and no error.
 	Status(ctx context.Context, c Call) (Machine, error)
@@ -40,14 +41,15 @@ type Description struct {
 	Name, Text string // shown to users
 	// Connection is the key of the setting with the address of the platform, or "".
 	Connection string
-	// EnrollWithin is the timeout for the agent of a new machine to enroll; 0 means no limit. For distributions without the
-	// setting "image", InstallWithin replaces it unless it is 0. The setting "provision.timeout" overrides both.
+	// EnrollWithin is the timeout for the agent of a new machine to enroll; 0 means no limit. For distributions without
+	// the setting "image", InstallWithin replaces it unless it is 0. The setting "provision.timeout" overrides both.
 	EnrollWithin, InstallWithin time.Duration
 	// StopWithin is the timeout of an orderly shutdown; 0 means no limit.
 	StopWithin time.Duration
 	// AtStart and AtCreate list the settings whose changes reach an existing machine at its next start, and never.
 	AtStart, AtCreate []string
-	// PlatformOnly lists the settings that only a platform and its organization may set, such as an address that gets credentials.
+	// PlatformOnly lists the settings that only a platform and its organization may set, such as an address that gets
+	// credentials.
 	PlatformOnly []string
 	// Lacks lists the actions that a driver with Power does not have.
 	Lacks []Action
@@ -61,9 +63,11 @@ type Call struct {
 	Key string
 	// Handle is the driver's name for the machine, as Check or Create returned it. It is empty until then.
 	Handle string
-	// Epoch and Term identify the calling leader. A driver that can track them refuses calls below the highest it has seen.
+	// Epoch and Term identify the calling leader. A driver that can track them refuses calls below the highest it has
+	// seen.
 	Epoch, Term uint64
-	// Begun is when the work of this call was requested, and zero for queries. No Create begins after a destruction was requested.
+	// Begun is when the work of this call was requested, and zero for queries. No Create begins after a destruction was
+	// requested.
 	Begun time.Time
 	// Settings are the effective settings of the host's platform context, or those of the platform if there is no context.
 	Settings map[string]json.RawMessage
@@ -90,7 +94,8 @@ type Agent struct {
 	Host    string // name
 	URI     string // as the agent reports it
 	Problem string // what a person must change before it can be used; then the other fields may be empty
-	// Dial connects to libvirt's socket, or else to a port of VNC on the loopback. ctx limits only the dialing. Errors are temporary.
+	// Dial connects to libvirt's socket, or else to a port of VNC on the loopback. ctx limits only the dialing. Errors are
+	// temporary.
 	Dial func(ctx context.Context, vncPort int) (net.Conn, error)
 }
 
@@ -143,7 +148,8 @@ type Spec struct {
 	HostID                          string
 	// Token is the enrollment token of the machine's agent. It is secret, and valid once and only for this machine.
 	Token string
-	// Agentless is true for a machine that gets no agent. Its token enrolls nothing, and its user data or answer file reports done.
+	// Agentless is true for a machine that gets no agent. Its token enrolls nothing, and its user data or answer file
+	// reports done.
 	Agentless bool
 	// Distribution is the operating system, or nil if the host has none.
 	Distribution *Distribution
@@ -183,8 +189,8 @@ type Distribution struct {
 	Name     string
 	Settings map[string]json.RawMessage // effective for the host, and rendered
 	Files    []string                   // names, for Render
-	// Origins says who has chosen the image, kernel and initrd, by key. A driver accepts a path on the platform only from the
-	// distribution, and a path on the node only from an administrator of the site.
+	// Origins says who has chosen the image, kernel and initrd, by key. A driver accepts a path on the platform only from
+	// the distribution, and a path on the node only from an administrator of the site.
 	Origins map[string]model.PathOrigin
 }
 
@@ -192,7 +198,8 @@ type Distribution struct {
 func (d *Distribution) BelowMirror(key string) string {
 	place := Text(d.Settings, key)
 	mirror := Text(d.Settings, model.FlavorMirror)
-	if scheme, _, ok := strings.Cut(place, "://"); place == "" || mirror == "" || (ok && scheme != "" && !strings.Contains(scheme, "/")) {
+	if scheme, _, ok := strings.Cut(place, "://"); place == "" || mirror == "" ||
+		(ok && scheme != "" && !strings.Contains(scheme, "/")) {
 		return place
 	}
 	return strings.TrimSuffix(mirror, "/") + "/" + strings.TrimPrefix(place, "/")

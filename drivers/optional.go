@@ -109,16 +109,18 @@ type BootRequest struct {
 
 // Booter is a driver whose machines boot from the network. Any node calls it.
 type Booter interface {
-	// Addresses returns the MAC addresses in a handle, in lower case with colons. The caller keeps them unique in the cluster.
+	// Addresses returns the MAC addresses in a handle, in lower case with colons. The caller keeps them unique in the
+	// cluster.
 	Addresses(handle string) []string
-	// Boot returns the iPXE script that starts the installer, which is secret. It changes nothing. The caller decides whether
-	// the machine gets the script.
+	// Boot returns the iPXE script that starts the installer, which is secret. It changes nothing. The caller decides
+	// whether the machine gets the script.
 	Boot(ctx context.Context, c Call, s Spec, r BootRequest) ([]byte, error)
 	// DHCP returns the lines with which DHCP servers send machines to the boot service at an address.
 	DHCP(service netip.AddrPort) model.DHCPConfig
 }
 
-// Defaults is what a driver adds to a new platform (contract section 2.1, default). What the document has already stays.
+// Defaults is what a driver adds to a new platform (contract section 2.1, default). What the document has already
+// stays.
 type Defaults struct {
 	Settings   []model.Setting
 	Parameters []model.Parameter
@@ -143,8 +145,8 @@ const (
 	Reboot Action = "reboot" // an orderly restart; a repeated call may restart the machine again
 )
 
-// Power is a driver that starts and stops machines. Power may return before the action is done; Status shows the result.
-// An action that was done already is no error.
+// Power is a driver that starts and stops machines. Power may return before the action is done; Status shows the
+// result. An action that was done already is no error.
 type Power interface {
 	Power(ctx context.Context, c Call, a Action) error
 }
@@ -154,7 +156,8 @@ type Event struct{ Key string }
 
 // Watcher is a driver that reports changes of machines.
 type Watcher interface {
-	// Place names the hypervisor or region of a handle, without asking it. Machines of one platform and place share a Watch.
+	// Place names the hypervisor or region of a handle, without asking it. Machines of one platform and place share a
+	// Watch.
 	Place(handle string) string
 	// Watch returns once it is subscribed to the events of all machines at the place of the call's handle. It closes the
 	// channel when ctx ends or the connection is lost. The caller reads until then.
@@ -228,7 +231,8 @@ type Found struct {
 	Properties map[string]string
 }
 
-// Discoverer is a driver that lists the objects of all owners on a platform, or at the place of the call's handle if it has one.
+// Discoverer is a driver that lists the objects of all owners on a platform, or at the place of the call's handle if it
+// has one.
 type Discoverer interface {
 	Discover(ctx context.Context, c Call) ([]Found, error)
 }

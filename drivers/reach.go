@@ -17,7 +17,8 @@ import (
 type Reach struct {
 	// Local allows the node's own hypervisor and files. That equals root on the node, so it allows every address too.
 	Local bool
-	// Unapproved withholds the node's own hypervisor and files, since no administrator of the site has set the platform up for them.
+	// Unapproved withholds the node's own hypervisor and files, since no administrator of the site has set the platform up
+	// for them.
 	Unapproved bool
 	// Networks are the private networks that are allowed.
 	Networks []netip.Prefix
@@ -32,7 +33,8 @@ func (r Reach) CheckProgram(class string) error {
 	if r.Local || slices.Contains(r.Programs, class) {
 		return nil
 	}
-	return Final(fmt.Errorf("the driver %s runs on the server's own machine: the site's operator allows that with muster server --platform-allow %s", class, class))
+	return Final(fmt.Errorf("the driver %s runs on the server's own machine: "+
+		"the site's operator allows that with muster server --platform-allow %s", class, class))
 }
 
 // CheckNetworkBoot returns a final error unless machines may be installed over the site's network.
@@ -40,17 +42,22 @@ func (r Reach) CheckNetworkBoot() error {
 	if r.Local || r.NetworkBoot {
 		return nil
 	}
-	return Final(errors.New("PXE can erase any machine that boots from the site's network: the site's operator allows that with muster server --platform-allow ORGANIZATION=pxe"))
+	return Final(errors.New("PXE can erase any machine that boots from the site's network: " +
+		"the site's operator allows that with muster server --platform-allow ORGANIZATION=pxe"))
 }
 
-// CheckLocal returns a final error unless the node itself may be used. what names the thing, such as "the libvirt socket".
+// CheckLocal returns a final error unless the node itself may be used. what names the thing, such as "the libvirt
+// socket".
 func (r Reach) CheckLocal(what string) error {
 	switch {
 	case !r.Local:
-		return Final(fmt.Errorf("%s belongs to the server's own machine: the site's operator allows that with muster server --platform-allow local", what))
+		return Final(
+			fmt.Errorf("%s belongs to the server's own machine: the site's operator allows that with muster server "+
+				"--platform-allow local", what))
 	case r.Unapproved:
-		return Final(fmt.Errorf("%s belongs to the server's own machine: an administrator of the site must set this address on the platform, "+
-			"and wherever it is overridden", what))
+		return Final(fmt.Errorf(
+			"%s belongs to the server's own machine: an administrator of the site must set this address on the platform, "+
+				"and wherever it is overridden", what))
 	}
 	return nil
 }

@@ -58,7 +58,11 @@ func newMachine(t testing.TB, o state.Options) *machine {
 		t.Fatal(err)
 	}
 	m := &machine{st: st}
-	m.FSM = fsm.New(fsm.Options{Store: st, Log: slog.New(slog.DiscardHandler), Fatal: func(err error) { m.fatal = append(m.fatal, err) }})
+	m.FSM = fsm.New(fsm.Options{
+		Store: st,
+		Log:   slog.New(slog.DiscardHandler),
+		Fatal: func(err error) { m.fatal = append(m.fatal, err) },
+	})
 	return m
 }
 
@@ -271,9 +275,15 @@ type sink struct {
 	fail             error
 }
 
-func (s *sink) ID() string    { return "test" }
-func (s *sink) Close() error  { s.closed = true; return nil }
-func (s *sink) Cancel() error { s.canceled = true; return nil }
+func (s *sink) ID() string { return "test" }
+func (s *sink) Close() error {
+	s.closed = true
+	return nil
+}
+func (s *sink) Cancel() error {
+	s.canceled = true
+	return nil
+}
 func (s *sink) Write(p []byte) (int, error) {
 	if s.fail != nil {
 		return 0, s.fail

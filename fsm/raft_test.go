@@ -44,7 +44,11 @@ func (m *member) run(t *testing.T) {
 	if err != nil {
 		t.Fatal(err)
 	}
-	f := fsm.New(fsm.Options{Store: st, Log: slog.New(slog.DiscardHandler), Fatal: func(err error) { t.Errorf("%s: %v", m.id, err) }})
+	f := fsm.New(fsm.Options{
+		Store: st,
+		Log:   slog.New(slog.DiscardHandler),
+		Fatal: func(err error) { t.Errorf("%s: %v", m.id, err) },
+	})
 	_, m.trans = raft.NewInmemTransport(raft.ServerAddress(m.id))
 	c := raft.DefaultConfig()
 	c.LocalID = m.id

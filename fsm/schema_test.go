@@ -31,13 +31,15 @@ func TestUnknownSchemaStopsNode(t *testing.T) {
 	check := func(what string, old *machine, err error) {
 		t.Helper()
 		var e *state.SchemaError
-		if len(old.fatal) != 1 || !errors.As(old.fatal[0], &e) || !strings.Contains(old.fatal[0].Error(), "update it to version 4.5.6") {
+		if len(old.fatal) != 1 || !errors.As(old.fatal[0], &e) ||
+			!strings.Contains(old.fatal[0].Error(), "update it to version 4.5.6") {
 			t.Errorf("%s: the node was stopped by %v", what, old.fatal)
 		}
 		if !errors.As(err, &e) {
 			t.Errorf("%s: answer %v", what, err)
 		}
-		if later, ok := old.Apply(old.log(&fsm.Entry{Kind: fsm.KindOpenTerm, Term: 9})).(error); !ok || !errors.Is(later, fsm.ErrStopped) {
+		if later, ok := old.Apply(old.log(&fsm.Entry{Kind: fsm.KindOpenTerm, Term: 9})).(error); !ok ||
+			!errors.Is(later, fsm.ErrStopped) {
 			t.Errorf("%s: it goes on: %v", what, later)
 		}
 	}
@@ -69,7 +71,9 @@ func TestBatchSizesAndRestoresGiveSameState(t *testing.T) {
 	for n := range 1200 {
 		switch {
 		case n == 300:
-			waiting = append(waiting, m.attempt(t, state.TxOptions{}, func(tx *state.Tx) error { return state.RaiseSchema(tx, next) }))
+			waiting = append(waiting, m.attempt(t, state.TxOptions{}, func(tx *state.Tx) error {
+				return state.RaiseSchema(tx, next)
+			}))
 		case n%150 == 149:
 			add(&fsm.Entry{Kind: fsm.KindOpenTerm, Term: uint64(n)})
 		}
@@ -113,7 +117,8 @@ func TestBatchSizesAndRestoresGiveSameState(t *testing.T) {
 			if longest != 7 || r.IntN(8) > 0 {
 				continue
 			}
-			again := newMachine(t, state.Options{Window: 9, EventBytes: o.EventBytes, MaxSchema: next}) // the snapshot brings its own window
+			// The snapshot brings its own window.
+			again := newMachine(t, state.Options{Window: 9, EventBytes: o.EventBytes, MaxSchema: next})
 			if err := again.Restore(io.NopCloser(bytes.NewReader(persist(t, other)))); err != nil {
 				t.Fatal(err)
 			}

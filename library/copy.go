@@ -26,7 +26,8 @@ var versions = sync.OnceValue(func() map[string]string {
 	return all
 })
 
-// Origin returns the application that a document was copied from, and whether the library has another version of it now. Error: NotFound.
+// Origin returns the application that a document was copied from, and whether the library has another version of it
+// now. Error: NotFound.
 func Origin(doc *model.Application) (app Application, outdated bool, err error) {
 	name, _, ok := strings.Cut(doc.CopyOf, "@")
 	if !ok {
@@ -38,10 +39,12 @@ func Origin(doc *model.Application) (app Application, outdated bool, err error) 
 	return app, doc.CopyOf != versions()[app.Name], nil
 }
 
-// IsEdited reports whether a copy differs from the version that it was made of. It needs the contents, and the defaults without masks.
+// IsEdited reports whether a copy differs from the version that it was made of. It needs the contents, and the defaults
+// without masks.
 func IsEdited(doc *model.Application) bool { return !strings.HasSuffix(doc.CopyOf, "@"+digest(doc)) }
 
-// Diff returns a unified diff from a copy with its contents to the library's document, or "". Masked defaults are not compared.
+// Diff returns a unified diff from a copy with its contents to the library's document, or "". Masked defaults are not
+// compared.
 func Diff(have, want model.Application) string {
 	have.Parameters = slices.Clone(have.Parameters)
 	for i, p := range have.Parameters {
@@ -61,11 +64,13 @@ func digest(doc *model.Application) string {
 	return fmt.Sprintf("%x", sum[:8])
 }
 
-// essence returns the fields that count as edits, as decoded JSON. It leaves out what the server adds, and what an update keeps.
+// essence returns the fields that count as edits, as decoded JSON. It leaves out what the server adds, and what an
+// update keeps.
 func essence(doc *model.Application) map[string]any {
 	var fields map[string]any
 	_ = json.Unmarshal(model.ToJSON(doc), &fields) // it is an object
-	for _, name := range strings.Fields("uuid version organization locked canPull canPush purchasedAs copyOf name drift driftAttempts driftWait") {
+	for _, name := range strings.Fields(
+		"uuid version organization locked canPull canPush purchasedAs copyOf name drift driftAttempts driftWait") {
 		delete(fields, name)
 	}
 	parameters, _ := fields["parameters"].([]any)

@@ -44,9 +44,11 @@ func Get(name string) (Application, error) {
 		return Application{Name: name, Source: string(source)}, nil
 	}
 	if near := typo.Nearest(name, Names()); near != "" {
-		return Application{}, model.Errorf(model.NotFound, "the library has no application %.80q: did you mean %q?", name, near)
+		return Application{}, model.Errorf(model.NotFound, "the library has no application %.80q: did you mean %q?",
+			name, near)
 	}
-	return Application{}, model.Errorf(model.NotFound, "the library has no application %.80q: use one of %s", name, strings.Join(Names(), ", "))
+	return Application{}, model.Errorf(model.NotFound, "the library has no application %.80q: use one of %s",
+		name, strings.Join(Names(), ", "))
 }
 
 // ID returns the id of the application in the store, which follows from its name.
@@ -55,7 +57,8 @@ func (a Application) ID() string {
 	return fmt.Sprintf("%X", sum[:16])
 }
 
-// Document returns a copy for an organization: the document with its contents and with CopyOf. The caller may change it.
+// Document returns a copy for an organization: the document with its contents and with CopyOf. The caller may change
+// it.
 func (a Application) Document() (model.Application, error) {
 	v, err := ordered.DecodeYAML([]byte(a.Source))
 	if err != nil {

@@ -119,7 +119,11 @@ func TestEveryApplicationIsDescribedAndHasItsOwnKeys(t *testing.T) {
 }
 
 func TestUnknownNameGetsAProposal(t *testing.T) {
-	for name, want := range map[string]string{"node-exportr": `did you mean "node-exporter"`, "../library": "use one of", "": "use one of"} {
+	for name, want := range map[string]string{
+		"node-exportr": `did you mean "node-exporter"`,
+		"../library":   "use one of",
+		"":             "use one of",
+	} {
 		if _, err := library.Get(name); err == nil || !strings.Contains(err.Error(), want) {
 			t.Errorf("%q: got %v, want %q", name, err, want)
 		}

@@ -49,7 +49,12 @@ func typeOf(schema *ordered.Object) string {
 	}
 	var words []string
 	for _, t := range types {
-		word := cmp.Or(map[any]string{nil: "any", "array": "list", "boolean": "true or false", "integer": "number"}[t], fmt.Sprint(t))
+		word := cmp.Or(map[any]string{
+			nil:       "any",
+			"array":   "list",
+			"boolean": "true or false",
+			"integer": "number",
+		}[t], fmt.Sprint(t))
 		if items, ok := schema.Get("items").(*ordered.Object); ok && t == "array" {
 			word += " of " + typeOf(items)
 		}
@@ -100,7 +105,8 @@ func page(t *testing.T, name string) string {
 	for _, c := range doc.Compatibility {
 		systems = append(systems, strings.TrimSpace(c.Type+" "+c.Version))
 	}
-	text := fmt.Sprintf("%s# %s\n\n%s. [Add it](../../how-to/library.md) with `muster application library add %[2]s`, and give its hosts settings like these:\n\n%[4]s\n"+
+	text := fmt.Sprintf("%s# %s\n\n%s. [Add it](../../how-to/library.md) with `muster application library add %[2]s`, "+
+		"and give its hosts settings like these:\n\n%[4]s\n"+
 		"Tested on: %s. Other systems are refused until you add them to `compatibility` in your copy.\n\n"+
 		"## Parameters\n\n| key | type | default | meaning |\n|---|---|---|---|\n",
 		generated, name, strings.TrimSuffix(doc.Description, "."), app.Guide(), strings.Join(systems, ", "))
@@ -125,7 +131,8 @@ func page(t *testing.T, name string) string {
 // With the argument "write" the test writes the pages.
 func TestPagesAreInSync(t *testing.T) {
 	want := map[string]string{"README.md": generated + "# The library\n\nThese applications come with Muster. " +
-		"[Use the library](../../how-to/library.md) shows how to install, change and update them.\n\n| application | what it does |\n|---|---|\n"}
+		"[Use the library](../../how-to/library.md) shows how to install, change and update them.\n\n" +
+		"| application | what it does |\n|---|---|\n"}
 	for _, name := range library.Names() {
 		_, doc := get(t, name)
 		want[name+".md"] = page(t, name)

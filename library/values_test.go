@@ -71,7 +71,8 @@ func TestBalancerWaitsForItsFirstBackendAndKeepsItsLast(t *testing.T) {
 	}
 	set := func(s model.Setting) rulestest.Write {
 		return func(tx *state.Tx) error {
-			return orchestrate.BulkSettings(tx, w.Owner(model.LevelHost, host), []model.Setting{s}, true, orchestrate.Trigger{Handlers: true})
+			return orchestrate.BulkSettings(tx, w.Owner(model.LevelHost, host), []model.Setting{s},
+				true, orchestrate.Trigger{Handlers: true})
 		}
 	}
 	none := set(model.Setting{Key: "backends", Hosts: "label.role:web"})

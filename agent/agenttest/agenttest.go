@@ -65,9 +65,21 @@ func Start(t testing.TB, adjust ...func(*hub.Config)) *Orchestrator {
 	chain, ca := certificates(t)
 	sum := sha256.Sum256(ca)
 	o := &Orchestrator{
-		t: t, key: key, agents: map[string]wire.Orchestrator{}, names: map[string]string{}, results: map[string]map[int]wire.StepResult{}, contents: map[string][]byte{},
-		Token: wire.EnrollToken{ID: hex.EncodeToString(seed[:8]), Seed: seed, CA: hex.EncodeToString(sum[:]),
-			Key: key.Public().(ed25519.PublicKey), OrgID: wire.KeyID(key.Public().(ed25519.PublicKey)), Organization: "Acme", Environment: "Test"},
+		t:        t,
+		key:      key,
+		agents:   map[string]wire.Orchestrator{},
+		names:    map[string]string{},
+		results:  map[string]map[int]wire.StepResult{},
+		contents: map[string][]byte{},
+		Token: wire.EnrollToken{
+			ID:           hex.EncodeToString(seed[:8]),
+			Seed:         seed,
+			CA:           hex.EncodeToString(sum[:]),
+			Key:          key.Public().(ed25519.PublicKey),
+			OrgID:        wire.KeyID(key.Public().(ed25519.PublicKey)),
+			Organization: "Acme",
+			Environment:  "Test",
+		},
 	}
 	cfg := hub.Config{Auth: bus.NewPolicy(o, bus.PolicyOptions{})}
 	for _, f := range adjust {
@@ -96,7 +108,11 @@ func Start(t testing.TB, adjust ...func(*hub.Config)) *Orchestrator {
 	o.startHub()
 	o.URL = "amqps://" + outer
 	o.trusted = inner
-	conn, err := bus.New(bus.Config{URLs: []string{"amqp://orchestrator:x@" + o.trusted}, MinBackoff: 10 * time.Millisecond, MaxBackoff: 100 * time.Millisecond})
+	conn, err := bus.New(bus.Config{
+		URLs:       []string{"amqp://orchestrator:x@" + o.trusted},
+		MinBackoff: 10 * time.Millisecond,
+		MaxBackoff: 100 * time.Millisecond,
+	})
 	if err != nil {
 		t.Fatal(err)
 	}
@@ -211,7 +227,9 @@ func (o *Orchestrator) serveConnection(ctx context.Context, s *bus.Session, read
 		}
 	}
 	queues := map[string]func(context.Context, *bus.Session, bus.Delivery) error{
-		bus.QueueEnrollments: o.onEnroll, bus.QueueReplies: o.onMessage, bus.QueuePresence: o.onMessage,
+		bus.QueueEnrollments: o.onEnroll,
+		bus.QueueReplies:     o.onMessage,
+		bus.QueuePresence:    o.onMessage,
 	}
 	var wg sync.WaitGroup
 	defer wg.Wait()
@@ -265,7 +283,11 @@ func (o *Orchestrator) onEnroll(ctx context.Context, s *bus.Session, d bus.Deliv
 			return err
 		}
 		answer, err = keys.Seal(wire.KindWelcome, wire.Welcome{
-			Agent: e.Agent, Organization: o.Token.Organization, Environment: o.Token.Environment, Host: e.Name, Epoch: 1,
+			Agent:        e.Agent,
+			Organization: o.Token.Organization,
+			Environment:  o.Token.Environment,
+			Host:         e.Name,
+			Epoch:        1,
 		})
 	}
 	if err != nil {

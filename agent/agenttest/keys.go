@@ -21,11 +21,18 @@ func OrganizationKeys(key ed25519.PrivateKey) wire.OrganizationKeys {
 	return wire.OrganizationKeys{Signing: key.Public().(ed25519.PublicKey), Sealing: SealingKey(key).PublicKey().Bytes()}
 }
 
-// KeysFor returns the keys with which that organization talks to an agent, also to one that knows only the key of a token.
+// KeysFor returns the keys with which that organization talks to an agent, also to one that knows only the key of a
+// token.
 func KeysFor(key ed25519.PrivateKey, agent ed25519.PublicKey, agentSealingKey []byte) wire.Orchestrator {
 	succession, err := wire.SignSuccession(key, OrganizationKeys(key))
 	if err != nil {
 		panic(err) // the key is valid
 	}
-	return wire.Orchestrator{Key: key, SealingKeys: []*ecdh.PrivateKey{SealingKey(key)}, Succession: succession, AgentKey: agent, AgentSealingKey: agentSealingKey}
+	return wire.Orchestrator{
+		Key:             key,
+		SealingKeys:     []*ecdh.PrivateKey{SealingKey(key)},
+		Succession:      succession,
+		AgentKey:        agent,
+		AgentSealingKey: agentSealingKey,
+	}
 }

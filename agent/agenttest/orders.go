@@ -43,7 +43,8 @@ func (o *Orchestrator) HostName(agent string) string {
 	return o.names[agent]
 }
 
-// Order returns an order with the sequence n and one catalog. Files may be large: the agent requests what is not in the order.
+// Order returns an order with the sequence n and one catalog. Files may be large: the agent requests what is not in the
+// order.
 func (o *Orchestrator) Order(agent string, n int, steps ...wire.Step) wire.Order {
 	o.t.Helper()
 	data, err := json.Marshal(steps)
@@ -52,8 +53,15 @@ func (o *Orchestrator) Order(agent string, n int, steps ...wire.Step) wire.Order
 	}
 	now := time.Now()
 	order := wire.Order{
-		ID: fmt.Sprintf("order-%d", n), Agent: agent, Epoch: 1, Term: 1, Sequence: uint64(n), Issued: now, Expires: now.Add(time.Hour), ChangeNum: n,
-		Catalogs: []wire.Catalog{{Digest: o.AddContent(data), Steps: len(steps)}},
+		ID:        fmt.Sprintf("order-%d", n),
+		Agent:     agent,
+		Epoch:     1,
+		Term:      1,
+		Sequence:  uint64(n),
+		Issued:    now,
+		Expires:   now.Add(time.Hour),
+		ChangeNum: n,
+		Catalogs:  []wire.Catalog{{Digest: o.AddContent(data), Steps: len(steps)}},
 	}
 	if len(data) <= wire.MaxIncluded {
 		order.Contents = []wire.Content{wire.WholeContent(data)}
@@ -84,7 +92,12 @@ func (o *Orchestrator) answerFetch(f wire.Fetch) wire.Contents {
 			break
 		}
 		room -= len(part)
-		out.Contents = append(out.Contents, wire.Content{Digest: m.Digest, Offset: m.Offset, Size: int64(len(data)), Data: part})
+		out.Contents = append(out.Contents, wire.Content{
+			Digest: m.Digest,
+			Offset: m.Offset,
+			Size:   int64(len(data)),
+			Data:   part,
+		})
 	}
 	return out
 }
@@ -142,17 +155,26 @@ func certificates(t testing.TB) (chain tls.Certificate, ca []byte) {
 	caKey := newKey(t)
 	leafKey := newKey(t)
 	root := &x509.Certificate{
-		SerialNumber: big.NewInt(1), Subject: pkix.Name{CommonName: "test CA"}, IsCA: true, BasicConstraintsValid: true,
-		NotBefore: time.Now().Add(-time.Hour), NotAfter: time.Now().Add(24 * time.Hour), KeyUsage: x509.KeyUsageCertSign,
+		SerialNumber:          big.NewInt(1),
+		Subject:               pkix.Name{CommonName: "test CA"},
+		IsCA:                  true,
+		BasicConstraintsValid: true,
+		NotBefore:             time.Now().Add(-time.Hour),
+		NotAfter:              time.Now().Add(24 * time.Hour),
+		KeyUsage:              x509.KeyUsageCertSign,
 	}
 	ca, err := x509.CreateCertificate(rand.Reader, root, root, caKey.Public(), caKey)
 	if err != nil {
 		t.Fatal(err)
 	}
 	leaf := &x509.Certificate{
-		SerialNumber: big.NewInt(2), Subject: pkix.Name{CommonName: "test hub"}, DNSNames: []string{bus.ServerName},
-		NotBefore: root.NotBefore, NotAfter: root.NotAfter, KeyUsage: x509.KeyUsageDigitalSignature,
-		ExtKeyUsage: []x509.ExtKeyUsage{x509.ExtKeyUsageServerAuth},
+		SerialNumber: big.NewInt(2),
+		Subject:      pkix.Name{CommonName: "test hub"},
+		DNSNames:     []string{bus.ServerName},
+		NotBefore:    root.NotBefore,
+		NotAfter:     root.NotAfter,
+		KeyUsage:     x509.KeyUsageDigitalSignature,
+		ExtKeyUsage:  []x509.ExtKeyUsage{x509.ExtKeyUsageServerAuth},
 	}
 	der, err := x509.CreateCertificate(rand.Reader, leaf, root, leafKey.Public(), caKey)
 	if err != nil {

@@ -35,21 +35,27 @@ func parseAudit(text string) (writes []write) {
 		case call["success"] != "yes" || call["msg"] != f["msg"]:
 		case f["type"] == "CWD":
 			call["cwd"] = f["cwd"]
-		case f["type"] == "PATH" && (f["nametype"] == "CREATE" || f["nametype"] == "DELETE" || (f["nametype"] == "NORMAL" && modifies(call))):
+		case f["type"] == "PATH" &&
+			(f["nametype"] == "CREATE" || f["nametype"] == "DELETE" || (f["nametype"] == "NORMAL" && modifies(call))):
 			var seconds, milliseconds int64
 			if _, err := fmt.Sscanf(f["msg"], "audit(%d.%d:", &seconds, &milliseconds); err != nil {
 				continue
 			}
 			writes = append(writes, write{
-				at: time.UnixMilli(seconds*1000 + milliseconds), path: resolve(auditText(call["cwd"]), auditText(f["name"])),
-				program: auditText(call["exe"]), pid: call["pid"], uid: call["uid"], user: call["auid"],
+				at:      time.UnixMilli(seconds*1000 + milliseconds),
+				path:    resolve(auditText(call["cwd"]), auditText(f["name"])),
+				program: auditText(call["exe"]),
+				pid:     call["pid"],
+				uid:     call["uid"],
+				user:    call["auid"],
 			})
 		}
 	}
 	return writes
 }
 
-// modifies reports whether a system call of amd64 or arm64 opens a file for writing, truncates it or changes its attributes.
+// modifies reports whether a system call of amd64 or arm64 opens a file for writing, truncates it or changes its
+// attributes.
 func modifies(call map[string]string) bool {
 	const amd64, arm64 = "c000003e/", "c00000b7/"
 	writable := func(argument string) bool {

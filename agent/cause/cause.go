@@ -14,7 +14,8 @@ import (
 )
 
 const (
-	// logDelay is how long a program may take to log what it did. Logs that were read later than that are used again, for cacheTime.
+	// logDelay is how long a program may take to log what it did. Logs that were read later than that are used again, for
+	// cacheTime.
 	logDelay  = 250 * time.Millisecond
 	cacheTime = time.Second
 	// maxOwn is how many periods of the agent's own work are remembered.

@@ -28,13 +28,15 @@ func samples() []sample {
 		{"dpkg.log", "DAY 10:00:00 upgrade a-b:all 1 2\n", "packages", "a-b", "`dpkg` replaced the package a-b"},
 		{"dpkg.log.1", "DAY 10:00:00 remove a:all 1 <none>\n", "packages", "a", "`dpkg` removed the package a"},
 		{"dpkg.log", "DAY 10:00:00 remove a-b:all 1 <none>\n", "packages", "a", ""},
-		{"dnf.rpm.log", "DAYT11:00:00+0100 SUBDEBUG Erase: a-b-2:1.0-1.el9.noarch\n", "packages", "x,dnf=a-b", "`dnf` removed the package a-b"},
+		{"dnf.rpm.log", "DAYT11:00:00+0100 SUBDEBUG Erase: a-b-2:1.0-1.el9.noarch\n", "packages",
+			"x,dnf=a-b", "`dnf` removed the package a-b"},
 		{"yum.log", "STAMP Updated: 1:a-1.0-1.noarch\n", "files", "/etc/a/conf", "`yum` replaced the package a"},
 		{"zypp/history", "DAY 10:00:00|command|root@h|'zypper' 'remove' 'a'|\nDAY 10:00:00|remove |a|1-1|noarch|root@h|\n",
 			"packages", "a", "`zypper remove a` removed the package a"},
 		{"pacman.log", "[DAYT10:00:00+0000] [PACMAN] Running 'pacman -R a'\n[DAYT10:00:00+0000] [ALPM] removed a (1-1)\n",
 			"services", "a", "`pacman -R a` removed the package a"},
-		{"apk.log", "Running `apk del -X https://u:secret@h a` at DAY 10:00:00\n(1/1) Purging a (1)\n", "packages", "a", "`apk del ... a` removed the package a"},
+		{"apk.log", "Running `apk del -X https://u:secret@h a` at DAY 10:00:00\n(1/1) Purging a (1)\n",
+			"packages", "a", "`apk del ... a` removed the package a"},
 		{"apk.log", "Running `/sbin/apk --wait=600 add -- a` at DAY 10:00:00\n(1/1) Installing a (1)\n", "packages", "a", ""},
 		{"auth.log", strings.Replace(sudo, "COMMAND", "ENV=PASS_COMMAND=secret ; COMMAND", 1), "files", "/etc/x",
 			"unverified, from syslog: `sudo rm /etc/x` by admin on pts/0"},
@@ -55,10 +57,15 @@ func (s sample) finder(t testing.TB, moment time.Time) *Finder {
 	copy(login[8:], "pts/0")
 	copy(login[44:], "admin")
 	binary.NativeEndian.PutUint32(login[map[int]int{384: 340, 400: 344}[utmpSize()]:], uint32(moment.Unix()))
-	times := strings.NewReplacer("DAY", moment.Format(time.DateOnly), "STAMP", moment.Format(time.Stamp), "UNIX", strconv.FormatInt(moment.Unix(), 10))
+	times := strings.NewReplacer("DAY", moment.Format(time.DateOnly), "STAMP", moment.Format(time.Stamp),
+		"UNIX", strconv.FormatInt(moment.Unix(), 10))
 	utc := "TZif" + strings.Repeat("\x00", 35) + "\x01\x00\x00\x00\x04" + strings.Repeat("\x00", 6) + "UTC\x00"
 	root := t.TempDir()
-	for name, text := range map[string]string{"var/log/" + s.file: times.Replace(s.text), "var/log/wtmp": string(login), "etc/localtime": utc} {
+	for name, text := range map[string]string{
+		"var/log/" + s.file: times.Replace(s.text),
+		"var/log/wtmp":      string(login),
+		"etc/localtime":     utc,
+	} {
 		name = filepath.Join(root, name)
 		if err := errors.Join(os.MkdirAll(filepath.Dir(name), 0o755), os.WriteFile(name, []byte(text), 0o644)); err != nil {
 			t.Fatal(err)
@@ -97,14 +104,21 @@ func TestUserCannotDisguiseCause(t *testing.T) {
 	}
 	moment := yesterday()
 	for _, s := range []sample{
-		{"auth.log", sudo + "rm`by_alice" + padding + " /etc/x\n", "files", "/etc/x", "unverified, from syslog: `sudo ... /etc/x` by admin on pts/0"},
-		{"auth.log", sudo + "rm /`by_alice" + padding + "/../etc/x\n", "files", "/etc/x", "unverified, from syslog: `sudo rm /etc/x` by admin on pts/0"},
-		{"auth.log", sudo + "rm " + strings.Repeat("../", maxText) + "etc/x\n", "files", "/etc/x", "unverified, from syslog: `sudo rm ...` by admin on pts/0"},
-		{"auth.log", sudo + "rm /etc/`by_alice/..\n", "files", "/etc/x", "unverified, from syslog: `sudo rm /etc` by admin on pts/0"},
-		{"audit/audit.log", ranBy("/bin (7) in a login of alice"), "files", "/etc/a b", "the process ... (99) in a login of 1001"},
-		{"audit/audit.log", ranBy("/tmp/muster-agent"), "files", "/etc/a b", "the process /tmp/muster-agent (99) in a login of 1001"},
+		{"auth.log", sudo + "rm`by_alice" + padding + " /etc/x\n", "files", "/etc/x",
+			"unverified, from syslog: `sudo ... /etc/x` by admin on pts/0"},
+		{"auth.log", sudo + "rm /`by_alice" + padding + "/../etc/x\n", "files", "/etc/x",
+			"unverified, from syslog: `sudo rm /etc/x` by admin on pts/0"},
+		{"auth.log", sudo + "rm " + strings.Repeat("../", maxText) + "etc/x\n", "files", "/etc/x",
+			"unverified, from syslog: `sudo rm ...` by admin on pts/0"},
+		{"auth.log", sudo + "rm /etc/`by_alice/..\n", "files", "/etc/x",
+			"unverified, from syslog: `sudo rm /etc` by admin on pts/0"},
+		{"audit/audit.log", ranBy("/bin (7) in a login of alice"), "files", "/etc/a b",
+			"the process ... (99) in a login of 1001"},
+		{"audit/audit.log", ranBy("/tmp/muster-agent"), "files", "/etc/a b",
+			"the process /tmp/muster-agent (99) in a login of 1001"},
 	} {
-		if got := s.finder(t, moment).Find(t.Context(), Drift{Collection: s.collection, ID: s.id, Since: moment}); got != s.want {
+		if got := s.finder(t, moment).Find(t.Context(),
+			Drift{Collection: s.collection, ID: s.id, Since: moment}); got != s.want {
 			t.Errorf("%.100q, want %q", got, s.want)
 		}
 	}
@@ -181,7 +195,11 @@ func FuzzLogs(f *testing.F) {
 	finder := samples()[0].finder(f, yesterday())
 	f.Fuzz(func(t *testing.T, text string) {
 		now := time.Now()
-		l := &logs{changes: readChanges(func(string) string { return text }, now), writes: parseAudit(text), logins: parseWtmp([]byte(text))}
+		l := &logs{
+			changes: readChanges(func(string) string { return text }, now),
+			writes:  parseAudit(text),
+			logins:  parseWtmp([]byte(text)),
+		}
 		l.addAuthLog(text, now)
 		l.addEntries(parseJournal(text), nil)
 		s := finder.newSearch(Drift{Collection: "services", ID: "a"})

@@ -9,7 +9,8 @@ import (
 
 // Programs and words of command lines.
 const (
-	readers   = "cat less more head tail grep ls stat diff cmp wc file du df id getent journalctl top htop ps sleep true test watch md5sum sha256sum"
+	readers = "cat less more head tail grep ls stat diff cmp wc file du df id getent journalctl top htop ps sleep " +
+		"true test watch md5sum sha256sum"
 	readVerbs = "status show list cat policy search info is-active is-enabled"
 	shells    = "sh bash dash ash zsh ksh fish su"
 	killers   = "kill pkill killall"
@@ -17,8 +18,10 @@ const (
 	// fileTools change only the files that they are given.
 	fileTools = "chmod chown chgrp cp mv rm rmdir ln mkdir touch sed tee truncate install vi vim nano sudoedit"
 	// plainWords are the arguments that a report shows besides the resource.
-	plainWords = "install reinstall remove purge autoremove erase upgrade dist-upgrade full-upgrade downgrade update add del hold unhold " +
-		"start stop restart reload enable disable mask kill flush delete --now --purge --yes -y -q -i -r -f -c -R -S -Syu -rf -9"
+	plainWords = "install reinstall remove purge autoremove erase upgrade dist-upgrade full-upgrade downgrade update " +
+		"add del hold unhold " +
+		"start stop restart reload enable disable mask kill flush delete --now --purge --yes -y -q -i -r -f -c -R -S " +
+		"-Syu -rf -9"
 )
 
 func oneOf(list, word string) bool { return slices.Contains(strings.Fields(list), word) }
@@ -37,7 +40,9 @@ func onlyReads(command string) bool {
 	if oneOf(shells, program) || oneOf(fileTools, program) {
 		return false
 	}
-	return oneOf(readers, program) || slices.ContainsFunc(args[:min(len(args), 2)], func(arg string) bool { return oneOf(readVerbs, arg) })
+	return oneOf(readers, program) || slices.ContainsFunc(args[:min(len(args), 2)], func(arg string) bool {
+		return oneOf(readVerbs, arg)
+	})
 }
 
 // simpleName matches the usual names of programs and hosts.
@@ -51,7 +56,8 @@ func nameOrDots(name string) string {
 	return "..."
 }
 
-// quote returns a command line with "..." for the arguments that are neither plain words nor allowed: they may be secret.
+// quote returns a command line with "..." for the arguments that are neither plain words nor allowed: they may be
+// secret.
 func quote(command string, allowed func(arg string) bool) string {
 	const maxWords, maxArg = 10, 100
 	program, args := split(command)

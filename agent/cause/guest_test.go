@@ -31,7 +31,8 @@ func TestCausesOnRealMachine(t *testing.T) {
 	if !guest.Inside() {
 		g := guest.Boot(t, guest.Options{})
 		repo := guest.NewRepo(t)
-		repo.Add(t, guest.Deb{Name: "tool", Version: "1", Files: map[string]string{"/usr/bin/hammer": ""}}, guest.Deb{Name: "own", Version: "1"})
+		repo.Add(t, guest.Deb{Name: "tool", Version: "1", Files: map[string]string{"/usr/bin/hammer": ""}},
+			guest.Deb{Name: "own", Version: "1"})
 		repo.Use(t, g)
 		g.MustRun(t, "sh", "-ec", prepare)
 		g.RunInside(t)
@@ -48,21 +49,28 @@ func TestCausesOnRealMachine(t *testing.T) {
 		kill = `kill -$signal $(systemctl show -P MainPID $unit); until ! systemctl is-active $unit | grep -e ^active -e deact; do :; done`
 	)
 	for _, c := range []struct{ name, script, collection, id, want string }{
-		{"sudo", `as admin 'cd /etc; sudo sed -i s/D/hunter2/ issue; sudo cat issue'`, "files", "/etc/issue", "`sudo sed -i ... issue`" + admin},
-		{"busy journald", `pkill -STOP systemd-journal; (sleep 1; pkill -CONT systemd-journal) & setsid -w sudo touch /etc/d; wait`,
+		{"sudo", `as admin 'cd /etc; sudo sed -i s/D/hunter2/ issue; sudo cat issue'`, "files",
+			"/etc/issue", "`sudo sed -i ... issue`" + admin},
+		{"busy journald",
+			`pkill -STOP systemd-journal; (sleep 1; pkill -CONT systemd-journal) & setsid -w sudo touch /etc/d; wait`,
 			"files", "/etc/d", "`sudo touch /etc/d` by root"},
 		{"deleted", `as admin 'sudo rm -rf /etc/skel'`, "files", "/etc/skel/.profile", "`sudo rm -rf /etc/skel`" + admin},
-		{"root shell", `as admin 'echo "sleep 0.2; touch /etc/a" | sudo sh'`, "files", "/etc/a", "`sudo sh`" + admin + " ran at that time"},
-		{"login", `as root 'sleep 0.2; touch /etc/b'`, "files", "/etc/b", "the login of root from 192.0.2.7, active at that time"},
+		{"root shell", `as admin 'echo "sleep 0.2; touch /etc/a" | sudo sh'`, "files", "/etc/a",
+			"`sudo sh`" + admin + " ran at that time"},
+		{"login", `as root 'sleep 0.2; touch /etc/b'`, "files", "/etc/b",
+			"the login of root from 192.0.2.7, active at that time"},
 		{"after the logout", `as admin 'sudo touch /etc/c'; sleep 0.5; touch /etc/c`, "files", "/etc/c", ""},
 		{"forged", `as visitor '` + forge + `'`, "files", "/etc/gone", ""},
 		{"denied", `as visitor 'sudo -n rm /etc/gone; true'`, "files", "/etc/gone", ""},
-		{"usermod", `as admin 'sudo usermod -p hunter2 games'`, "users", "games", "usermod changed it; `sudo usermod ... games`" + admin},
+		{"usermod", `as admin 'sudo usermod -p hunter2 games'`, "users", "games",
+			"usermod changed it; `sudo usermod ... games`" + admin},
 		{"killed", "signal=9 unit=web@1;" + kill, "services", "web@1", "its main process was killed by signal 9/KILL"},
-		{"terminated", "signal=15 unit=web@2;" + kill, "services", "web@2", "its main process ended, and systemd had not stopped it"},
+		{"terminated", "signal=15 unit=web@2;" + kill, "services", "web@2",
+			"its main process ended, and systemd had not stopped it"},
 		{"stopped", `as admin 'sudo systemctl stop web@3'`, "services", "web@3", "`sudo systemctl stop web@3`" + admin},
 		{"own apt", strings.Join(apt.Get(time.Minute), " ") + " install own", "packages", "own", ""},
-		{"apt", `as admin 'sudo apt-get -o X=hunter2 install tool'`, "files", "/usr/bin/hammer", "`apt-get ... install tool`" + admin + " installed the package tool"},
+		{"apt", `as admin 'sudo apt-get -o X=hunter2 install tool'`, "files", "/usr/bin/hammer",
+			"`apt-get ... install tool`" + admin + " installed the package tool"},
 		{"dpkg", `dpkg -r tool`, "packages", "tool", "`dpkg` removed the package tool"},
 	} {
 		d := Drift{Collection: c.collection, ID: c.id, Since: time.Now()}

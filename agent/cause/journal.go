@@ -38,7 +38,9 @@ type record struct {
 }
 
 func accountTools() []string {
-	return []string{"useradd", "usermod", "userdel", "groupadd", "groupmod", "groupdel", "gpasswd", "passwd", "chpasswd", "chsh", "chfn"}
+	return []string{
+		"useradd", "usermod", "userdel", "groupadd", "groupmod", "groupdel", "gpasswd", "passwd", "chpasswd", "chsh", "chfn",
+	}
 }
 
 // readJournal returns the latest messages. journalctl prints the newest first, so that a timeout loses the oldest.
@@ -70,15 +72,16 @@ func parseJournal(text string) (entries []entry) {
 }
 
 var (
-	sudoLine    = regexp.MustCompile(`^ *(\S+) : (?:HOST=\S+ ; )?(?:TTY=(\S+) ; )?PWD=(.*?) ; USER=(\S+) ; (?:.*? ; )??COMMAND=(.*)`)
+	sudoLine = regexp.MustCompile(
+		`^ *(\S+) : (?:HOST=\S+ ; )?(?:TTY=(\S+) ; )?PWD=(.*?) ; USER=(\S+) ; (?:.*? ; )??COMMAND=(.*)`)
 	sessionLine = regexp.MustCompile(`^pam_unix\(\S+\): session (opened|closed) for user ([^\s(]+)(?:\S* by ([^\s(]*))?`)
 	sshLine     = regexp.MustCompile(`^Accepted \S+ for (\S+) from (\S+) port`)
 	accountName = regexp.MustCompile(`(?:name=|'|changed for |^user |(?:to|from|of) group )([\w.$-]+)`)
 	unitEnd     = regexp.MustCompile(`: Main process exited, code=(\w+), status=(\S+)$`)
 )
 
-// addEntries adds the messages that only root can have sent. sudo logs its command with the ids of the user, so that line counts only
-// if the same process then opens a session with an id of root, and if it names no other user.
+// addEntries adds the messages that only root can have sent. sudo logs its command with the ids of the user, so that
+// line counts only if the same process then opens a session with an id of root, and if it names no other user.
 func (l *logs) addEntries(entries []entry, users []sys.User) {
 	commands := map[int]string{}
 	stopping := map[string]bool{}
@@ -100,8 +103,8 @@ func (l *logs) addEntries(entries []entry, users []sys.User) {
 	}
 }
 
-// namesOtherUser reports whether a line of sudo begins with a name that is known not to be its sender's. A process can log such a line and
-// then become sudo, with arguments that make the real line unreadable.
+// namesOtherUser reports whether a line of sudo begins with a name that is known not to be its sender's. A process can
+// log such a line and then become sudo, with arguments that make the real line unreadable.
 func namesOtherUser(e entry, users []sys.User) bool {
 	name, _, _ := strings.Cut(strings.TrimLeft(e.Message, " "), " : ")
 	i := slices.IndexFunc(users, func(u sys.User) bool { return u.Name == name || strconv.Itoa(u.UID) == e.UID })
@@ -125,7 +128,13 @@ func (l *logs) addSession(e entry, command string) {
 			l.sessions = append(l.sessions, s)
 		}
 	case e.Program == "su" && m[3] != "":
-		l.sessions = append(l.sessions, session{period: period{from: e.time()}, pid: e.PID, user: m[3], as: m[2], command: "su"})
+		l.sessions = append(l.sessions, session{
+			period:  period{from: e.time()},
+			pid:     e.PID,
+			user:    m[3],
+			as:      m[2],
+			command: "su",
+		})
 	}
 }
 
@@ -135,7 +144,16 @@ func parseSudo(message string, pid int, t time.Time) (session, bool) {
 	if m == nil {
 		return session{}, false
 	}
-	return session{period: period{from: t}, pid: pid, user: m[1], tty: m[2], dir: m[3], as: m[4], command: m[5], sudo: true}, true
+	return session{
+		period:  period{from: t},
+		pid:     pid,
+		user:    m[1],
+		tty:     m[2],
+		dir:     m[3],
+		as:      m[4],
+		command: m[5],
+		sudo:    true,
+	}, true
 }
 
 func (l *logs) addAccountRecord(e entry) {
@@ -149,7 +167,8 @@ func (l *logs) addAccountRecord(e entry) {
 	l.records = append(l.records, r)
 }
 
-// addUnitRecord records why a unit ended. stopping has the units whose further messages only follow from an earlier one.
+// addUnitRecord records why a unit ended. stopping has the units whose further messages only follow from an earlier
+// one.
 func (l *logs) addUnitRecord(e entry, stopping map[string]bool) {
 	r := record{at: e.time(), unit: e.Unit}
 	m := unitEnd.FindStringSubmatch(e.Message)
@@ -169,7 +188,8 @@ func (l *logs) addUnitRecord(e entry, stopping map[string]bool) {
 	case strings.HasSuffix(e.Message, ": Deactivated successfully."), strings.HasSuffix(e.Message, ": Succeeded."):
 		r.text = "its main process ended, and systemd had not stopped it"
 	case strings.HasPrefix(e.Message, "Stopped "): // a unit that stops at once has no line "Stopping"
-		if n := len(l.records); n > 0 && l.records[n-1].unit == e.Unit && strings.Contains(l.records[n-1].text, "had not stopped") {
+		if n := len(l.records); n > 0 && l.records[n-1].unit == e.Unit &&
+			strings.Contains(l.records[n-1].text, "had not stopped") {
 			l.records[n-1].text = ""
 		}
 		return

@@ -84,7 +84,14 @@ func parseWtmp(data []byte) (logins []session) {
 			return kind == utmpBoot || (s.tty == tty && (kind == utmpLogin || kind == utmpLogout))
 		})
 		if kind == utmpLogin {
-			logins = append(logins, session{period: period{from: t}, pid: int(number(4)), user: user, as: user, tty: tty, origin: origin})
+			logins = append(logins, session{
+				period: period{from: t},
+				pid:    int(number(4)),
+				user:   user,
+				as:     user,
+				tty:    tty,
+				origin: origin,
+			})
 		}
 	}
 	return logins
@@ -92,12 +99,12 @@ func parseWtmp(data []byte) (logins []session) {
 
 var syslogSudo = regexp.MustCompile(`^(?:(\w+ +\d+ \S+)|(\S+)) \S+ (?:auth\w*\.\w+ )?sudo(?:\[\d+\])?: (.*)`)
 
-// maxSudoLine is the length in bytes above which a line is taken as forged: sudo splits its messages at 980. The work of searching a line
-// grows with the square of its length.
+// maxSudoLine is the length in bytes above which a line is taken as forged: sudo splits its messages at 980. The work
+// of searching a line grows with the square of its length.
 const maxSudoLine = 2048
 
-// addAuthLog adds the commands of sudo in a file of syslog. Any user can send such lines, so a line counts only if wtmp shows that its
-// user was logged in at its terminal.
+// addAuthLog adds the commands of sudo in a file of syslog. Any user can send such lines, so a line counts only if wtmp
+// shows that its user was logged in at its terminal.
 func (l *logs) addAuthLog(text string, now time.Time) {
 	for line := range strings.Lines(text) {
 		m := syslogSudo.FindStringSubmatch(line)

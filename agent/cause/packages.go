@@ -17,17 +17,22 @@ type change struct {
 // ownCommand matches the agent's calls of apt and apk.
 var ownCommand = regexp.MustCompile(`-o Dpkg::Use-Pty=0 -o DPkg::Lock::Timeout=|apk --wait=600 `)
 
-// packageLog is a log with one line for each changed package. Its patterns have the groups time, command, verb and name.
+// packageLog is a log with one line for each changed package. Its patterns have the groups time, command, verb and
+// name.
 type packageLog struct{ tool, file, command, change string }
 
 func packageLogs() []packageLog {
 	const rpmName = `(?:\d+:)?(?P<name>\S+?)(?:-\d[^-\s]*-[^-\s]+)?$`
 	return []packageLog{
-		{"dpkg", "dpkg.log", `^(?P<time>\S+ \S+) startup `, `^(?P<time>\S+ \S+) (?P<verb>install|upgrade|remove|purge|status \S+) (?P<name>[^\s:]+)`},
-		{"dnf", "dnf.rpm.log", `^(?P<time>\S+) INFO --- logging`, `^(?P<time>\S+) SUBDEBUG (?P<verb>Installed|Upgraded?|Downgraded?|Reinstall|Erase|Obsoleted): ` + rpmName},
+		{"dpkg", "dpkg.log", `^(?P<time>\S+ \S+) startup `,
+			`^(?P<time>\S+ \S+) (?P<verb>install|upgrade|remove|purge|status \S+) (?P<name>[^\s:]+)`},
+		{"dnf", "dnf.rpm.log", `^(?P<time>\S+) INFO --- logging`,
+			`^(?P<time>\S+) SUBDEBUG (?P<verb>Installed|Upgraded?|Downgraded?|Reinstall|Erase|Obsoleted): ` + rpmName},
 		{"yum", "yum.log", `^$`, `^(?P<time>.{15}) (?P<verb>Installed|Updated|Erased): ` + rpmName},
-		{"zypper", "zypp/history", `^(?P<time>[^|]+)\|command\|[^|]*\|(?P<command>[^|]*)`, `^(?P<time>[^|]+)\|(?P<verb>install|remove) *\|(?P<name>[^|]+)`},
-		{"pacman", "pacman.log", `^\[(?P<time>\S+)\] \[PACMAN\] Running '(?P<command>.*)'`, `^\[(?P<time>\S+)\] \[ALPM\] (?P<verb>\w+ed) (?P<name>\S+) \(`},
+		{"zypper", "zypp/history", `^(?P<time>[^|]+)\|command\|[^|]*\|(?P<command>[^|]*)`,
+			`^(?P<time>[^|]+)\|(?P<verb>install|remove) *\|(?P<name>[^|]+)`},
+		{"pacman", "pacman.log", `^\[(?P<time>\S+)\] \[PACMAN\] Running '(?P<command>.*)'`,
+			`^\[(?P<time>\S+)\] \[ALPM\] (?P<verb>\w+ed) (?P<name>\S+) \(`},
 		{"apk", "apk.log", "^Running `(?P<command>.*)` at (?P<time>.*)", `^\( *\d+/\d+\) (?P<verb>\w+ing) (?P<name>[^\s@]+)`},
 	}
 }

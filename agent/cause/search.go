@@ -43,7 +43,8 @@ func (f *Finder) newSearch(d Drift) *search {
 		return s
 	}
 	// The time of a directory also changes with its entries.
-	if info, err := f.machine.Lstat(s.path); err == nil && !info.Type.IsDir() && s.window.overlaps(period{info.Changed, info.Changed.Add(tick)}) {
+	if info, err := f.machine.Lstat(s.path); err == nil && !info.Type.IsDir() &&
+		s.window.overlaps(period{info.Changed, info.Changed.Add(tick)}) {
 		s.moment = info.Changed
 		s.window = period{info.Changed, info.Changed.Add(tick)}
 		s.owner = f.machine.UserName(int(info.UID))
@@ -112,7 +113,8 @@ func (s *search) hasMember(file string) bool {
 	return oneOf("git archives", s.Collection) && strings.HasPrefix(file, s.path+"/")
 }
 
-// byRecord returns what systemd or a tool for accounts logged last about the resource, and sets the moment of the change.
+// byRecord returns what systemd or a tool for accounts logged last about the resource, and sets the moment of the
+// change.
 func (s *search) byRecord() string {
 	for _, r := range slices.Backward(s.records) {
 		unit := s.Collection == "services" && slices.Contains(s.names, r.unit)
@@ -151,7 +153,8 @@ func (s *search) byTransaction() string {
 	return ""
 }
 
-// isOwn reports whether the agent may have made a change. Most logs of packages say neither who did, nor in which part of a second.
+// isOwn reports whether the agent may have made a change. Most logs of packages say neither who did, nor in which part
+// of a second.
 func (s *search) isOwn(c change) bool {
 	switch {
 	case ownCommand.MatchString(c.command):
@@ -164,7 +167,8 @@ func (s *search) isOwn(c change) bool {
 	return s.worked(c.period)
 }
 
-// belongsTo reports whether a package has the resource. Only dpkg lists the files of a package where they are cheap to read.
+// belongsTo reports whether a package has the resource. Only dpkg lists the files of a package where they are cheap to
+// read.
 func (s *search) belongsTo(pkg string) bool {
 	var endings []string
 	switch {
@@ -183,7 +187,9 @@ func (s *search) belongsTo(pkg string) bool {
 		return true
 	}
 	list := "\n" + s.tail(info+".list", maxLog)
-	return s.Collection != "directories" && slices.ContainsFunc(endings, func(e string) bool { return strings.Contains(list, e) })
+	return s.Collection != "directories" && slices.ContainsFunc(endings, func(e string) bool {
+		return strings.Contains(list, e)
+	})
 }
 
 // requester names the person who ran a package manager, or returns "".
@@ -194,7 +200,8 @@ func (s *search) requester(c change) string {
 		if program == "yum" && tool == "dnf" { // a link since RHEL 8
 			program = tool
 		}
-		same := command.user == c.user || (c.user == "" && !command.unverified && program == tool && slices.Contains(args, c.name))
+		same := command.user == c.user ||
+			(c.user == "" && !command.unverified && program == tool && slices.Contains(args, c.name))
 		if same && command.overlaps(c.period) && command.overlaps(s.window) {
 			return s.whoRan(command)
 		}
@@ -211,7 +218,8 @@ func (s *search) whoRan(command session) string {
 // byAudit describes the last process that changed the file. The log has the time at which the file was opened.
 func (s *search) byAudit() string {
 	for _, w := range slices.Backward(s.writes) {
-		if s.path == "" || w.path != s.path || w.at.Add(tick).Before(s.Since) || !s.window.overlaps(period{w.at, w.at.Add(eventDelay)}) {
+		if s.path == "" || w.path != s.path || w.at.Add(tick).Before(s.Since) ||
+			!s.window.overlaps(period{w.at, w.at.Add(eventDelay)}) {
 			continue
 		}
 		if strings.Contains(w.program, "muster-agent") && w.uid == "0" { // any user can give a program this name
@@ -299,7 +307,8 @@ func (s *search) wasActive(session session) bool {
 	case oneOf(managers, program) && s.Collection == "packages": // each transaction is an event for all packages
 		return false
 	case oneOf(killers, program): // a process may end after the command
-		return s.Collection == "services" && session.overlaps(period{s.moment.Add(-eventDelay), s.moment}) && session.overlaps(s.window)
+		return s.Collection == "services" && session.overlaps(period{s.moment.Add(-eventDelay), s.moment}) &&
+			session.overlaps(s.window)
 	case !session.overlaps(moment):
 		return false
 	case s.moment.Sub(session.from) < maxIdle:

@@ -52,7 +52,8 @@ func (l Linux) Facts() map[string]any {
 		allow.Fact:       l.Allow.String(),
 	}
 	if boot := leadingNumber(valueOf(readText("/proc/stat"), "btime", " ")); boot > 0 {
-		facts["bootTime"] = time.Unix(boot, 0).UTC().Truncate(time.Minute).Format(time.RFC3339) // it moves when the clock is set
+		// It moves when the clock is set.
+		facts["bootTime"] = time.Unix(boot, 0).UTC().Truncate(time.Minute).Format(time.RFC3339)
 	}
 	addNetworkFacts(facts)
 	maps.DeleteFunc(facts, func(_ string, value any) bool { return value == "" })
@@ -112,7 +113,8 @@ func virtualization(hardware, cpuFlags string) string {
 	return "vm"
 }
 
-// addNetworkFacts adds the interfaces that have an address beyond their link, which leaves out those of containers and guests.
+// addNetworkFacts adds the interfaces that have an address beyond their link, which leaves out those of containers and
+// guests.
 func addNetworkFacts(facts map[string]any) {
 	interfaces, _ := net.Interfaces() // optional
 	primary := defaultInterface()

@@ -18,7 +18,8 @@ const formatNames = "output, list, json, yaml, string, raw, pylist or pydict"
 // maxDepth is the deepest nesting of a value.
 const maxDepth = 64
 
-var errTooLarge = fmt.Errorf("it is larger than %d MiB or nested more than %d levels deep", wire.MaxDocument>>20, maxDepth)
+var errTooLarge = fmt.Errorf("it is larger than %d MiB or nested more than %d levels deep",
+	wire.MaxDocument>>20, maxDepth)
 
 // parserOf returns the function that turns a command's output into a JSON value, or nil for an unknown result_format.
 func parserOf(format string) func(output string) (any, error) {
@@ -148,7 +149,8 @@ func mergeInto(object map[string]any, from any) {
 	}
 }
 
-// parsePython parses a list or dictionary as JSON, or as Python prints it. It rewrites the literal in YAML's flow style.
+// parsePython parses a list or dictionary as JSON, or as Python prints it. It rewrites the literal in YAML's flow
+// style.
 func parsePython(output string) (any, error) {
 	rest := strings.TrimSpace(output)
 	if rest == "" || !strings.Contains("[({", rest[:1]) {

@@ -30,8 +30,8 @@ type option struct {
 	line  int
 }
 
-// parseINI parses the dialect of Python 2's ConfigParser. The options of [DEFAULT] are part of each section. Errors do not quote
-// the file, since command lines may contain passwords.
+// parseINI parses the dialect of Python 2's ConfigParser. The options of [DEFAULT] are part of each section. Errors do
+// not quote the file, since command lines may contain passwords.
 func parseINI(text string) ([]*section, error) {
 	var sections []*section
 	defaults := &section{options: map[string]option{}}
@@ -108,7 +108,8 @@ func (s *section) value(key string) (string, error) {
 		name, tail, closed := strings.Cut(after[1:], ")s")
 		other, known := s.options[strings.ToLower(name)]
 		if !closed || !known {
-			return "", errorAt(o.line, "%s refers to an option that does not exist: write %%(KEY)s, or %%%% for a percent sign", key)
+			return "", errorAt(o.line,
+				"%s refers to an option that does not exist: write %%(KEY)s, or %%%% for a percent sign", key)
 		}
 		rest = other.value + tail
 		references++

@@ -1,5 +1,5 @@
-// Package inventory answers inventory commands on a machine: the native ones, which it keeps current, and plugins in Vogeler's format.
-// fsm/rules/inventory/DESIGN.md describes the protocol.
+// Package inventory answers inventory commands on a machine: the native ones, which it keeps current, and plugins in
+// Vogeler's format. fsm/rules/inventory/DESIGN.md describes the protocol.
 package inventory
 
 import (
@@ -79,8 +79,14 @@ type keptAnswer struct {
 // New returns an inventory that does nothing until Run.
 func New(m Machine, log *slog.Logger) *Inventory {
 	return &Inventory{
-		machine: m, log: log, requests: make(chan wire.Collect, maxRunning), documents: make(chan wire.Document), refresh: make(chan struct{}, 1),
-		digests: map[string]string{}, running: map[request]bool{}, refreshUpdates: make(chan struct{}, 1),
+		machine:        m,
+		log:            log,
+		requests:       make(chan wire.Collect, maxRunning),
+		documents:      make(chan wire.Document),
+		refresh:        make(chan struct{}, 1),
+		digests:        map[string]string{},
+		running:        map[request]bool{},
+		refreshUpdates: make(chan struct{}, 1),
 	}
 }
 
@@ -93,7 +99,10 @@ func (v *Inventory) Digests() wire.NativeDigests {
 	defer v.mu.Unlock()
 	short := func(command string) string { return fmt.Sprintf("%.*s", announcedDigits, v.digests[command]) }
 	return wire.NativeDigests{
-		Facts: short(wire.CommandFacts), Packages: short(wire.CommandPackages), Commands: short(wire.CommandCommands), Updates: short(wire.CommandUpdates),
+		Facts:    short(wire.CommandFacts),
+		Packages: short(wire.CommandPackages),
+		Commands: short(wire.CommandCommands),
+		Updates:  short(wire.CommandUpdates),
 	}
 }
 
@@ -157,7 +166,8 @@ func (v *Inventory) answer(ctx context.Context, c wire.Collect) wire.Document {
 		d = v.collect(ctx, c.Command, c.Run != "")
 		d.Run = c.Run
 		if d.Run != "" {
-			v.log.Debug("answered an inventory command", "command", d.Command, "run", d.Run, "refused", d.Refused, "status", d.ExitStatus)
+			v.log.Debug("answered an inventory command", "command", d.Command, "run", d.Run,
+				"refused", d.Refused, "status", d.ExitStatus)
 			v.mu.Lock()
 			v.kept = append(v.kept, keptAnswer{d, time.Now()})
 			v.kept = slices.Delete(v.kept, 0, max(0, len(v.kept)-maxKept))
@@ -282,7 +292,8 @@ func (v *Inventory) collectPlugin(ctx context.Context, name string) wire.Documen
 	if err != nil {
 		return wire.Document{Command: name, Refused: true, Error: err.Error()}
 	}
-	ctx, cancel := context.WithTimeoutCause(ctx, p.timeout, fmt.Errorf("it took longer than %s; set timeout in %s", p.timeout, p.File))
+	ctx, cancel := context.WithTimeoutCause(ctx, p.timeout,
+		fmt.Errorf("it took longer than %s; set timeout in %s", p.timeout, p.File))
 	defer cancel()
 	start := time.Now()
 	r, err := v.machine.Execute(ctx, p.argv)

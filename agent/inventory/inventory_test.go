@@ -54,7 +54,10 @@ func TestBadFileIsReportedByLineAndOthersWork(t *testing.T) {
 		pluginText("facts", "raw", "true"):             "bad.cfg:2: facts is built into",
 		strings.Repeat("#", maxFileSize+1):             "bad.cfg: it must be a regular file",
 	} {
-		c := Load(fstest.MapFS{"bad.cfg": {Data: []byte(text)}, "good.cfg": {Data: []byte(pluginText("good", "raw", "true"))}})
+		c := Load(fstest.MapFS{
+			"bad.cfg":  {Data: []byte(text)},
+			"good.cfg": {Data: []byte(pluginText("good", "raw", "true"))},
+		})
 		if len(c.Problems) != 1 || !strings.HasPrefix(c.Problems[0], want) || strings.Contains(c.Problems[0], "hunter2") {
 			t.Errorf("%.60q: problems %q, want %q", text, c.Problems, want)
 		}
@@ -65,7 +68,8 @@ func TestBadFileIsReportedByLineAndOthersWork(t *testing.T) {
 }
 
 func TestPluginFilesUseConfigParserSyntax(t *testing.T) {
-	text := "[DEFAULT]\r\nResult_Format: raw\r\nbin=/bin\r\n[s]\r\nname=x\r\ncommand_alias=y\r\ncommand = %(bin)s/date +%%s %d ; comment\r\n  'a b' \"c\\\"d\" e\\ f ''\r\n"
+	text := "[DEFAULT]\r\nResult_Format: raw\r\nbin=/bin\r\n[s]\r\nname=x\r\ncommand_alias=y\r\n" +
+		"command = %(bin)s/date +%%s %d ; comment\r\n  'a b' \"c\\\"d\" e\\ f ''\r\n"
 	p, err := Load(fstest.MapFS{"x.cfg": {Data: []byte(text)}}).find("y")
 	if want := []string{"/bin/date", "+%s", "%d", "a b", `c"d`, "e f", ""}; err != nil || !slices.Equal(p.argv, want) {
 		t.Errorf("argv %q, %v; want %q", p.argv, err, want)
@@ -73,12 +77,16 @@ func TestPluginFilesUseConfigParserSyntax(t *testing.T) {
 }
 
 func TestResultFormats(t *testing.T) {
-	bomb := "a: &a [" + strings.Repeat("x", 1000) + "]\nb: &b [" + strings.Repeat("*a,", 100) + "]\nc: [" + strings.Repeat("*b,", 100) + "]"
+	bomb := "a: &a [" + strings.Repeat("x", 1000) + "]\nb: &b [" + strings.Repeat("*a,", 100) +
+		"]\nc: [" + strings.Repeat("*b,", 100) + "]"
 	for _, c := range []struct{ format, output, want string }{
 		{"output", " a \n\nb\n", `["a","","b"]`}, {"list", "", `[]`}, {"string", "a\n", `"a\n"`}, {"raw", "{}", `"{}"`},
-		{"json", `{"b": 9007199254740993, "a": null}`, `{"a":null,"b":9007199254740993}`}, {"json", "{} x", ""}, {"json", "", ""},
-		{"yaml", "--- !ruby/object:Facts\n!ruby/sym k: 5.10\n1: [true, ~, 0644, .nan, 2010-01-02]", `{"1":[true,null,"0644",".nan","2010-01-02"],"k":5.10}`},
-		{"yaml", "a: &a {x: 1, y: 1}\nb: {y: 2, <<: *a}", `{"a":{"x":1,"y":1},"b":{"x":1,"y":2}}`}, {"yaml", bomb, ""}, {"yaml", "&a [*a]", ""},
+		{"json", `{"b": 9007199254740993, "a": null}`, `{"a":null,"b":9007199254740993}`},
+		{"json", "{} x", ""}, {"json", "", ""},
+		{"yaml", "--- !ruby/object:Facts\n!ruby/sym k: 5.10\n1: [true, ~, 0644, .nan, 2010-01-02]",
+			`{"1":[true,null,"0644",".nan","2010-01-02"],"k":5.10}`},
+		{"yaml", "a: &a {x: 1, y: 1}\nb: {y: 2, <<: *a}", `{"a":{"x":1,"y":1},"b":{"x":1,"y":2}}`},
+		{"yaml", bomb, ""}, {"yaml", "&a [*a]", ""},
 		{"pylist", `[u'it\'s (None)', "\xe9", (1,), None, 2L]`, `["it's (None)","é",[1],null,2]`},
 		{"pydict", `{'a':True, 3: {}}`, `{"3":{},"a":true}`}, {"pydict", `{'a`, ""}, {"pylist", "text", ""},
 	} {
@@ -107,7 +115,8 @@ func TestFailingCommands(t *testing.T) {
 		{"echo $(id)", "invalid character '$'", "", 0},
 	} {
 		writeFile(t, m.PluginDir+"/x.cfg", pluginText("x", "json", c.command))
-		if d := v.Collect(t.Context(), "x"); !strings.Contains(d.Error, c.problem) || string(d.Value) != c.value || d.ExitStatus != c.status {
+		if d := v.Collect(t.Context(), "x"); !strings.Contains(d.Error, c.problem) ||
+			string(d.Value) != c.value || d.ExitStatus != c.status {
 			t.Errorf("%s: error %q, value %.20s, status %d", c.command, d.Error, d.Value, d.ExitStatus)
 		}
 	}
@@ -121,7 +130,8 @@ func TestOnlyAllowedAndProtectedPluginsRun(t *testing.T) {
 			t.Errorf("%s: %+v, want refused = %t", command, d, refused)
 		}
 	}
-	writeFile(t, m.PluginDir+"/x.cfg", pluginText("a", "raw", "true")+pluginText("b", "raw", "true\ncommand_alias = other"))
+	writeFile(t, m.PluginDir+"/x.cfg",
+		pluginText("a", "raw", "true")+pluginText("b", "raw", "true\ncommand_alias = other"))
 	expect("other", false)
 	expect("true", true)
 	writeFile(t, m.PluginDir+"/allowed", "a # and not b\n")
@@ -139,12 +149,18 @@ func TestOnlyAllowedAndProtectedPluginsRun(t *testing.T) {
 
 func TestPackagesOfSeveralManagers(t *testing.T) {
 	_, m := newInventory(t)
-	writeFile(t, m.Root+pkgmgr.DpkgStatus, "Package: a\nStatus: install ok installed\nVersion: 1:2-3\nDescription: x\n Version: 9\n\n"+
-		"Package: gone\nStatus: deinstall ok config-files\nVersion: 1\n\nPackage: a\nVersion: 1:2-3\n\nPackage: a\nVersion: 1:2-4")
+	writeFile(t, m.Root+pkgmgr.DpkgStatus,
+		"Package: a\nStatus: install ok installed\nVersion: 1:2-3\nDescription: x\n Version: 9\n\n"+
+			"Package: gone\nStatus: deinstall ok config-files\nVersion: 1\n\nPackage: a\nVersion: 1:2-3\n\nPackage: a\n"+
+			"Version: 1:2-4")
 	writeFile(t, m.Root+pkgmgr.ApkInstalled, "P:musl\nV:1.2-r0\n")
 	writeFile(t, m.Root+pkgmgr.PacmanLocal+"/linux-lts-6.1-2/desc", "")
 	got, err := m.Packages(t.Context())
-	if want := map[string]string{"a": "1:2-3 1:2-4", "musl": "1.2-r0", "linux-lts": "6.1-2"}; err != nil || !maps.Equal(got, want) {
+	if want := map[string]string{
+		"a":         "1:2-3 1:2-4",
+		"musl":      "1.2-r0",
+		"linux-lts": "6.1-2",
+	}; err != nil || !maps.Equal(got, want) {
 		t.Errorf("packages %v, %v; want %v", got, err, want)
 	}
 }
@@ -170,11 +186,18 @@ func TestFactsAreDocumented(t *testing.T) {
 
 func TestRepeatedRequestRunsOnceBesideHangingCommand(t *testing.T) {
 	v, m := newInventory(t)
-	writeFile(t, m.PluginDir+"/x.cfg", pluginText("random", "raw", "cat /proc/sys/kernel/random/uuid")+pluginText("hang", "raw", "sleep 600\ntimeout = 600"))
+	writeFile(t, m.PluginDir+"/x.cfg",
+		pluginText("random", "raw", "cat /proc/sys/kernel/random/uuid")+pluginText("hang", "raw", "sleep 600\ntimeout = 600"))
 	ctx, cancel := context.WithTimeout(t.Context(), time.Minute)
 	stopped := make(chan struct{})
-	go func() { v.Run(ctx); close(stopped) }()
-	defer func() { cancel(); <-stopped }()
+	go func() {
+		v.Run(ctx)
+		close(stopped)
+	}()
+	defer func() {
+		cancel()
+		<-stopped
+	}()
 	v.Request(wire.Collect{Run: "1", Command: "hang"})
 	v.Request(wire.Collect{Run: "2", Command: "random"})
 	var first wire.Document
@@ -185,7 +208,8 @@ func TestRepeatedRequestRunsOnceBesideHangingCommand(t *testing.T) {
 			t.Fatal("no response")
 		}
 	}
-	if again := v.answer(ctx, wire.Collect{Run: "2", Command: "random", Known: first.Digest}); again.Digest != first.Digest || again.Value != nil {
+	if again := v.answer(ctx,
+		wire.Collect{Run: "2", Command: "random", Known: first.Digest}); again.Digest != first.Digest || again.Value != nil {
 		t.Errorf("the second response is %+v, want only the digest of %+v", again, first)
 	}
 	if next := v.answer(ctx, wire.Collect{Run: "3", Command: "random", Known: first.Digest}); next.Value == nil {

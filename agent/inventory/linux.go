@@ -45,8 +45,10 @@ func (Linux) Execute(ctx context.Context, argv []string) (sys.Result, error) {
 	ctx, stop := context.WithCancel(ctx)
 	defer stop()
 	r, err := m.Run(ctx, sys.Command{
-		Argv: argv, Limit: wire.MaxDocument, OnLimit: stop,
-		Env: []string{"PATH=" + cmp.Or(os.Getenv("PATH"), sys.SearchPath), "HOME=" + cmp.Or(os.Getenv("HOME"), "/root")},
+		Argv:    argv,
+		Limit:   wire.MaxDocument,
+		OnLimit: stop,
+		Env:     []string{"PATH=" + cmp.Or(os.Getenv("PATH"), sys.SearchPath), "HOME=" + cmp.Or(os.Getenv("HOME"), "/root")},
 	})
 	if r.Truncated {
 		return r, flood
@@ -62,7 +64,8 @@ func (l Linux) PackagesStamp() string {
 func (l Linux) stamp(paths []string) string {
 	var stamp strings.Builder
 	for _, path := range paths {
-		if info, err := os.Stat(l.Root + path); err == nil && (info.Size() > 0 || !strings.HasSuffix(path, "-wal")) { // queries touch an empty log
+		// queries touch an empty log
+		if info, err := os.Stat(l.Root + path); err == nil && (info.Size() > 0 || !strings.HasSuffix(path, "-wal")) {
 			fmt.Fprintln(&stamp, info.ModTime().UnixNano(), info.Size())
 		}
 	}
@@ -83,7 +86,10 @@ func (p packageList) add(name, version string) {
 // Packages implements Machine for dpkg, apk, pacman and rpm.
 func (l Linux) Packages(ctx context.Context) (map[string]string, error) {
 	all := packageList{}
-	for _, db := range []struct{ path, name, version string }{{pkgmgr.DpkgStatus, "Package", "Version"}, {pkgmgr.ApkInstalled, "P", "V"}} {
+	for _, db := range []struct{ path, name, version string }{
+		{pkgmgr.DpkgStatus, "Package", "Version"},
+		{pkgmgr.ApkInstalled, "P", "V"},
+	} {
 		f, err := os.Open(l.Root + db.path)
 		if err == nil {
 			err = errors.Join(all.addStanzas(f, db.name, db.version), f.Close())
@@ -105,7 +111,9 @@ func (l Linux) Packages(ctx context.Context) (map[string]string, error) {
 func (l Linux) addRPMs(ctx context.Context, all packageList) error {
 	ctx, cancel := context.WithTimeout(ctx, defaultTimeout)
 	defer cancel()
-	r, err := l.Execute(ctx, []string{"rpm", "--root", cmp.Or(l.Root, "/"), "-qa", "--qf", `%{NAME} %|EPOCH?{%{EPOCH}:}|%{VERSION}-%{RELEASE}\n`})
+	r, err := l.Execute(ctx, []string{
+		"rpm", "--root", cmp.Or(l.Root, "/"), "-qa", "--qf", `%{NAME} %|EPOCH?{%{EPOCH}:}|%{VERSION}-%{RELEASE}\n`,
+	})
 	if errors.Is(err, fs.ErrNotExist) { // rpm was removed and left its database
 		return nil
 	}

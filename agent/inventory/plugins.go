@@ -44,14 +44,29 @@ type Commands struct {
 	problemOf map[string]string // by the name of the command that it probably concerns
 }
 
-// Load reads the *.cfg files of a plugin directory, which need not exist. A bad file or section does not affect the others.
+// Load reads the *.cfg files of a plugin directory, which need not exist. A bad file or section does not affect the
+// others.
 func Load(dir fs.FS) Commands {
-	c := Commands{Problems: []string{}, problemOf: map[string]string{}, Commands: []Plugin{
-		{Name: wire.CommandFacts, Description: "System, hardware and addresses", Format: "json", Allowed: true},
-		{Name: wire.CommandPackages, Description: "Installed packages with their versions", Format: "json", Allowed: true},
-		{Name: wire.CommandUpdates, Description: "Pending updates, stale services and reasons for a reboot", Format: "json", Allowed: true},
-		{Name: wire.CommandCommands, Description: "Inventory commands, and mistakes in their files", Format: "json", Allowed: true},
-	}}
+	c := Commands{
+		Problems:  []string{},
+		problemOf: map[string]string{},
+		Commands: []Plugin{
+			{Name: wire.CommandFacts, Description: "System, hardware and addresses", Format: "json", Allowed: true},
+			{Name: wire.CommandPackages, Description: "Installed packages with their versions", Format: "json", Allowed: true},
+			{
+				Name:        wire.CommandUpdates,
+				Description: "Pending updates, stale services and reasons for a reboot",
+				Format:      "json",
+				Allowed:     true,
+			},
+			{
+				Name:        wire.CommandCommands,
+				Description: "Inventory commands, and mistakes in their files",
+				Format:      "json",
+				Allowed:     true,
+			},
+		},
+	}
 	entries, err := fs.ReadDir(dir, ".")
 	if err == nil {
 		_, err = statProtected(dir, ".")
@@ -156,7 +171,8 @@ func parsePlugin(s *section) (p Plugin, err error) {
 	p.Description = fmt.Sprintf("%.200s", p.Description)
 	p.Alias = fmt.Sprintf("%.64s", p.Alias)
 	if !validName(p.Name) {
-		return p, errorAt(s.options["name"].line, "a name has up to 64 letters, digits, dots, dashes and underscores, and begins with a letter or digit")
+		return p, errorAt(s.options["name"].line,
+			"a name has up to 64 letters, digits, dots, dashes and underscores, and begins with a letter or digit")
 	}
 	if parserOf(p.Format) == nil {
 		return p, errorAt(s.options["result_format"].line, "there is no result_format %.20q: use %s", p.Format, formatNames)
@@ -178,7 +194,8 @@ func parsePlugin(s *section) (p Plugin, err error) {
 
 func validName(name string) bool {
 	const alphanumeric = "abcdefghijklmnopqrstuvwxyzABCDEFGHIJKLMNOPQRSTUVWXYZ0123456789"
-	return name != "" && len(name) <= 64 && strings.Contains(alphanumeric, name[:1]) && strings.Trim(name, alphanumeric+"_-.") == ""
+	return name != "" && len(name) <= 64 && strings.Contains(alphanumeric, name[:1]) &&
+		strings.Trim(name, alphanumeric+"_-.") == ""
 }
 
 // find returns the allowed command with a name or alias.
@@ -191,7 +208,8 @@ func (c Commands) find(name string) (Plugin, error) {
 	case i >= 0 && c.Commands[i].Allowed:
 		return c.Commands[i], nil
 	case i >= 0:
-		return Plugin{}, fmt.Errorf("this machine does not allow %s: add it to the file %q in its plugin directory", c.Commands[i].Name, AllowedFile)
+		return Plugin{}, fmt.Errorf("this machine does not allow %s: add it to the file %q in its plugin directory",
+			c.Commands[i].Name, AllowedFile)
 	case c.problemOf[name] != "":
 		return Plugin{}, errors.New(c.problemOf[name])
 	}
@@ -208,8 +226,8 @@ func (c Commands) find(name string) (Plugin, error) {
 	return Plugin{}, errors.New(text)
 }
 
-// statProtected fails for a file that others can change than root, the agent, and the directory's owner and group: they could run
-// commands as the agent's user.
+// statProtected fails for a file that others can change than root, the agent, and the directory's owner and group: they
+// could run commands as the agent's user.
 func statProtected(dir fs.FS, name string) (fs.FileInfo, error) {
 	info, err := fs.Stat(dir, name)
 	if err != nil {

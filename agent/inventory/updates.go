@@ -25,7 +25,8 @@ func (v *Inventory) readUpdates(ctx context.Context, refresh bool) (patch.Update
 	return v.updates.Read(ctx, refresh), nil
 }
 
-// watchUpdates announces the document updates when it changes. It is apart from watch, since package managers can take minutes.
+// watchUpdates announces the document updates when it changes. It is apart from watch, since package managers can take
+// minutes.
 func (v *Inventory) watchUpdates(ctx context.Context) {
 	ticker := time.NewTicker(pollInterval)
 	defer ticker.Stop()

@@ -93,8 +93,10 @@ type contents struct {
 
 func newContents() *contents {
 	return &contents{
-		orders: map[string]*order{}, outstanding: map[uint64]Message{},
-		alerts: map[string]string{}, restartsDue: map[string]bool{},
+		orders:      map[string]*order{},
+		outstanding: map[uint64]Message{},
+		alerts:      map[string]string{},
+		restartsDue: map[string]bool{},
 	}
 }
 
@@ -187,7 +189,13 @@ func (c *contents) applyAccepted(r record) error {
 		return fmt.Errorf("order %s was accepted twice", o.ID)
 	}
 	c.arrivals++
-	c.orders[o.ID] = &order{id: o.ID, arrival: c.arrivals, body: o, ended: map[int]wire.StepResult{}, entry: historyEntry(o)}
+	c.orders[o.ID] = &order{
+		id:      o.ID,
+		arrival: c.arrivals,
+		body:    o,
+		ended:   map[int]wire.StepResult{},
+		entry:   historyEntry(o),
+	}
 	c.history.highest = max(c.history.highest, o.Sequence)
 	c.raiseFence(Fence{o.Epoch, o.Term, o.Sequence})
 	if r.Seen != nil {
@@ -274,8 +282,8 @@ const (
 	keptMessages = 4000 // in all
 )
 
-// replaceAlerts removes the unconfirmed alerts that a new one of the resource replaces. Of an enforced resource, it removes only the
-// oldest one, if there are too many.
+// replaceAlerts removes the unconfirmed alerts that a new one of the resource replaces. Of an enforced resource, it
+// removes only the oldest one, if there are too many.
 func (c *contents) replaceAlerts(key string) {
 	var kept []uint64
 	for s, m := range c.outstanding {
@@ -340,10 +348,23 @@ func (c *contents) forgetOld(keep int) {
 
 // records returns the records from which the same contents can be rebuilt.
 func (c *contents) records() []record {
-	out := []record{{Kind: kindBegin, Version: formatVersion, ID: c.history.id}, {Kind: kindState, State: &state{
-		Fence: c.fence, Sequence: c.sequence, Logins: c.logins, Seen: c.seen, Alerts: c.alerts, RestartsDue: c.restartsDue, AlertsResetAt: c.alertsResetAt,
-		ID: c.history.id, Floor: c.history.floor, Highest: c.history.highest, Before: c.history.before, Done: c.history.done,
-	}}}
+	out := []record{{Kind: kindBegin, Version: formatVersion, ID: c.history.id}, {
+		Kind: kindState,
+		State: &state{
+			Fence:         c.fence,
+			Sequence:      c.sequence,
+			Logins:        c.logins,
+			Seen:          c.seen,
+			Alerts:        c.alerts,
+			RestartsDue:   c.restartsDue,
+			AlertsResetAt: c.alertsResetAt,
+			ID:            c.history.id,
+			Floor:         c.history.floor,
+			Highest:       c.history.highest,
+			Before:        c.history.before,
+			Done:          c.history.done,
+		},
+	}}
 	orders := make([]*order, 0, len(c.orders))
 	for _, o := range c.orders {
 		orders = append(orders, o)
@@ -372,7 +393,11 @@ func (c *contents) records() []record {
 	}
 	slices.SortFunc(alerts, func(a, b Message) int { return compare(a.Sequence(), b.Sequence()) })
 	for _, m := range alerts {
-		out = append(out, record{Kind: kindAlert, Alert: m.Alert, Digest: c.alerts[Key(m.Alert.Collection, m.Alert.Resource)]})
+		out = append(out, record{
+			Kind:   kindAlert,
+			Alert:  m.Alert,
+			Digest: c.alerts[Key(m.Alert.Collection, m.Alert.Resource)],
+		})
 	}
 	return out
 }

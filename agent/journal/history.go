@@ -31,7 +31,14 @@ type history struct {
 // historyEntry returns the entry of an order without outcomes.
 func historyEntry(o *wire.Order) wire.HeldOrder {
 	return wire.HeldOrder{
-		ID: o.ID, ChangeID: o.ChangeID, ChangeNum: o.ChangeNum, Epoch: o.Epoch, Term: o.Term, Sequence: o.Sequence, Issued: o.Issued, Expires: o.Expires,
+		ID:        o.ID,
+		ChangeID:  o.ChangeID,
+		ChangeNum: o.ChangeNum,
+		Epoch:     o.Epoch,
+		Term:      o.Term,
+		Sequence:  o.Sequence,
+		Issued:    o.Issued,
+		Expires:   o.Expires,
 	}
 }
 
@@ -149,7 +156,16 @@ func (j *Journal) SyncState(above uint64) wire.SyncState {
 	j.mu.Lock()
 	defer j.mu.Unlock()
 	m := &j.contents.history
-	s := wire.SyncState{Above: above, Journal: m.id, Floor: m.floor, Highest: m.highest, Before: m.before, Digest: m.digest(), Orders: []wire.HeldOrder{}, AlertsReset: j.contents.alertsResetAt}
+	s := wire.SyncState{
+		Above:       above,
+		Journal:     m.id,
+		Floor:       m.floor,
+		Highest:     m.highest,
+		Before:      m.before,
+		Digest:      m.digest(),
+		Orders:      []wire.HeldOrder{},
+		AlertsReset: j.contents.alertsResetAt,
+	}
 	for i, h := range m.done {
 		if len(s.Orders) == 0 && h.Sequence <= above {
 			s.Before = m.ends[i]

@@ -34,7 +34,8 @@ func TestSyncStateSurvivesCompaction(t *testing.T) {
 	check(t, j.Accept(o, seenAt(o)))
 	check(t, j.EndStep(o.ID, wire.StepResult{Step: 0, Status: wire.StatusOK, Changed: true}, nil))
 	want := j.SyncState(0)
-	if len(want.Orders) != 3 || want.Orders[0].Steps != "oes" || want.Orders[1].Steps != "i" || want.Orders[2].Steps != "c." || !want.Complete() {
+	if len(want.Orders) != 3 || want.Orders[0].Steps != "oes" || want.Orders[1].Steps != "i" ||
+		want.Orders[2].Steps != "c." || !want.Complete() {
 		t.Fatalf("%+v", want)
 	}
 	if e := want.Orders[0].Error; len(e) > maxErrorText+8 || !strings.HasPrefix(e, "long long") {
@@ -58,8 +59,10 @@ func TestSyncStateSurvivesCompaction(t *testing.T) {
 		finish(t, j, n, "o")
 	}
 	st := j.SyncState(0)
-	if st.Floor != 10 || len(st.Orders) != maxHistory || st.Orders[0].Sequence != 11 || st.Highest != maxHistory+10 || !st.Complete() {
-		t.Errorf("floor %d, %d orders from %d on, highest %d, whole %v", st.Floor, len(st.Orders), st.Orders[0].Sequence, st.Highest, st.Complete())
+	if st.Floor != 10 || len(st.Orders) != maxHistory || st.Orders[0].Sequence != 11 ||
+		st.Highest != maxHistory+10 || !st.Complete() {
+		t.Errorf("floor %d, %d orders from %d on, highest %d, whole %v",
+			st.Floor, len(st.Orders), st.Orders[0].Sequence, st.Highest, st.Complete())
 	}
 	if above := j.SyncState(maxHistory + 8); len(above.Orders) != 2 || !above.Complete() || above.Digest != st.Digest {
 		t.Errorf("above: %+v", above)
@@ -80,9 +83,13 @@ func equalSyncStates(a, b wire.SyncState) bool {
 // A journal of an older agent has neither an id nor a history.
 func TestJournalWithoutIDGetsOne(t *testing.T) {
 	dir := t.TempDir()
-	lines := []record{{Kind: kindBegin, Version: formatVersion}, {Kind: kindState, State: &state{
-		Fence: Fence{Epoch: 1, Term: 2, Sequence: 7}, Sequence: 9,
-	}}}
+	lines := []record{{Kind: kindBegin, Version: formatVersion}, {
+		Kind: kindState,
+		State: &state{
+			Fence:    Fence{Epoch: 1, Term: 2, Sequence: 7},
+			Sequence: 9,
+		},
+	}}
 	var data []byte
 	for _, r := range lines {
 		line, err := encode(r)
@@ -143,7 +150,8 @@ func TestResyncResetsReportedAlerts(t *testing.T) {
 	check(t, j.Resync(5, Seen{Time: issued}))
 	for opening := range 3 {
 		if j.LastAlert("files", "/a") != "" || j.LastAlert("files", "/b") != "" || j.LastAlert("files", "/c") != "d" {
-			t.Errorf("opening %d: last alerts %q, %q, %q", opening, j.LastAlert("files", "/a"), j.LastAlert("files", "/b"), j.LastAlert("files", "/c"))
+			t.Errorf("opening %d: last alerts %q, %q, %q",
+				opening, j.LastAlert("files", "/a"), j.LastAlert("files", "/b"), j.LastAlert("files", "/c"))
 		}
 		if got := j.SyncState(0).AlertsReset; got != waiting.Sequence || got >= later.Sequence {
 			t.Errorf("opening %d: alerts are reset up to %d, want %d and not %d", opening, got, waiting.Sequence, later.Sequence)

@@ -305,7 +305,8 @@ func (j *Journal) Begin(orderID string, step int, at time.Time, note json.RawMes
 	if err := j.contents.checkOpen(orderID); err != nil {
 		return err
 	}
-	return j.append(record{Kind: kindBegun, Order: orderID, Begun: &Begun{Step: step, At: at.UnixNano(), Note: note}}, true)
+	return j.append(record{Kind: kindBegun, Order: orderID, Begun: &Begun{Step: step, At: at.UnixNano(), Note: note}},
+		true)
 }
 
 // RestartDebt is how the outcome of a step changes the pending restart of a service. See Journal.RestartDue.
@@ -314,8 +315,8 @@ type RestartDebt struct {
 	Due bool   `json:"due"`
 }
 
-// EndStep records the outcome of a step. Steps that changed nothing need no record: they run again after a crash. RestartDue
-// then returns true for the keys in notified.
+// EndStep records the outcome of a step. Steps that changed nothing need no record: they run again after a crash.
+// RestartDue then returns true for the keys in notified.
 func (j *Journal) EndStep(orderID string, r wire.StepResult, debt *RestartDebt, notified ...string) error {
 	j.mu.Lock()
 	defer j.mu.Unlock()

@@ -20,9 +20,15 @@ var issued = time.Date(2026, 3, 1, 12, 0, 0, 0, time.UTC)
 
 func makeOrder(n int, steps int) wire.Order {
 	o := wire.Order{
-		ID: fmt.Sprintf("order-%d", n), Agent: "a1", Epoch: 1, Term: 2, Sequence: uint64(n),
-		Issued: issued.Add(time.Duration(n) * time.Minute), Expires: issued.Add(time.Hour), ChangeNum: n,
-		Catalogs: []wire.Catalog{{Digest: wire.Digest([]byte{byte(n)}), Steps: steps}},
+		ID:        fmt.Sprintf("order-%d", n),
+		Agent:     "a1",
+		Epoch:     1,
+		Term:      2,
+		Sequence:  uint64(n),
+		Issued:    issued.Add(time.Duration(n) * time.Minute),
+		Expires:   issued.Add(time.Hour),
+		ChangeNum: n,
+		Catalogs:  []wire.Catalog{{Digest: wire.Digest([]byte{byte(n)}), Steps: steps}},
 	}
 	return o
 }
@@ -64,7 +70,8 @@ func fill(t *testing.T, j *Journal) {
 	check(t, j.Accept(makeOrder(1, 2), seenAt(makeOrder(1, 2))))
 	check(t, j.Begin("order-1", 0, issued, json.RawMessage(`{"changes":true}`)))
 	check(t, j.EndStep("order-1", wire.StepResult{Step: 0, Status: wire.StatusOK, Changed: true}, nil))
-	check(t, j.EndStep("order-1", wire.StepResult{Step: 1, Status: wire.StatusOK}, &RestartDebt{Key: "services/nginx", Due: true}))
+	check(t, j.EndStep("order-1", wire.StepResult{Step: 1, Status: wire.StatusOK},
+		&RestartDebt{Key: "services/nginx", Due: true}))
 	r := must[wire.Result](t)(j.Finish(wire.Result{Order: "order-1", Outcomes: "co"}))
 	check(t, j.Receipt([]uint64{r.Sequence, 99}))
 	check(t, j.Accept(makeOrder(2, 3), seenAt(makeOrder(2, 3))))
@@ -88,7 +95,8 @@ func checkFilled(t *testing.T, j *Journal) {
 	if !ok || p.Order.ID != "order-2" || p.Order.Steps() != 3 || len(p.Ended) != 1 {
 		t.Fatalf("next order: %v %+v", ok, p)
 	}
-	if p.Begun == nil || p.Begun.Step != 1 || p.Begun.At != issued.Add(time.Second).UnixNano() || string(p.Begun.Note) != `{"running":true}` {
+	if p.Begun == nil || p.Begun.Step != 1 || p.Begun.At != issued.Add(time.Second).UnixNano() ||
+		string(p.Begun.Note) != `{"running":true}` {
 		t.Errorf("the step that was cut off: %+v", p.Begun)
 	}
 	if f := j.Fence(); f != (Fence{1, 2, 3}) {

@@ -18,7 +18,8 @@ func (j *Journal) Compact() error {
 	return j.compact()
 }
 
-// ListRestartsDue returns the keys for which RestartDue of the journal in dir is true, or none if there is no journal. It only reads.
+// ListRestartsDue returns the keys for which RestartDue of the journal in dir is true, or none if there is no journal.
+// It only reads.
 func ListRestartsDue(dir string) (map[string]bool, error) {
 	data, err := os.ReadFile(filepath.Join(dir, FileName))
 	if err != nil && !errors.Is(err, fs.ErrNotExist) {

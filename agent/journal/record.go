@@ -131,7 +131,8 @@ func replay(data []byte, st *contents) (int, error) {
 				return good, nil
 			}
 			return good, fmt.Errorf("%w: line %d: %w. What the agent has done since is unknown: keep a copy of the file "+
-				"for examination, remove the state directory, and enroll this machine again; the orchestrator then ends the changes that were running", ErrCorrupt, line, err)
+				"for examination, remove the state directory, and enroll this machine again; "+
+				"the orchestrator then ends the changes that were running", ErrCorrupt, line, err)
 		}
 		good += end + 1
 	}

@@ -18,8 +18,8 @@ const repeatDelay = 2 * time.Second
 
 // Programs runs programs on a machine.
 type Programs interface {
-	// Stream runs a program as an account, or as the agent's for "". script is readable at sys.ScriptPath. Both outputs go to live,
-	// and to Stdout of the result.
+	// Stream runs a program as an account, or as the agent's for "". script is readable at sys.ScriptPath. Both outputs go
+	// to live, and to Stdout of the result.
 	Stream(ctx context.Context, argv []string, account, script string, live io.Writer) (sys.Result, error)
 }
 
@@ -55,13 +55,17 @@ func (c Commands) run(ctx context.Context, cmd wire.Command, w Work) wire.Execut
 	case err != nil:
 		return wire.ExecutionResult{Failure: "not run: " + err.Error(), Output: r.Stdout}
 	case r.ExitCode != 0:
-		return wire.ExecutionResult{Failure: fmt.Sprintf("exit status %d", r.ExitCode), ExitStatus: &r.ExitCode, Output: r.Stdout}
+		return wire.ExecutionResult{
+			Failure:    fmt.Sprintf("exit status %d", r.ExitCode),
+			ExitStatus: &r.ExitCode,
+			Output:     r.Stdout,
+		}
 	}
 	return wire.ExecutionResult{ExitStatus: &r.ExitCode, Output: r.Stdout}
 }
 
-// interpreter returns the command that the first line of a script names: like the kernel, a program and at most one argument. The script
-// is not executed itself, since a machine may forbid that for a file in memory.
+// interpreter returns the command that the first line of a script names: like the kernel, a program and at most one
+// argument. The script is not executed itself, since a machine may forbid that for a file in memory.
 func interpreter(script string) []string {
 	line, _, _ := strings.Cut(strings.TrimPrefix(script, "#!"), "\n")
 	line = strings.TrimSpace(line)

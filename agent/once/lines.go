@@ -13,7 +13,8 @@ import (
 // linesEvery is the time for which output is collected before it is sent.
 const linesEvery = 250 * time.Millisecond
 
-// lines is a writer that passes whole lines on, at most wire.MaxLines bytes in linesEvery. It leaves out the rest, and says so.
+// lines is a writer that passes whole lines on, at most wire.MaxLines bytes in linesEvery. It leaves out the rest, and
+// says so.
 type lines struct {
 	send func(text string) bool
 

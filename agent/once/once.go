@@ -17,8 +17,8 @@ import (
 
 // Executor does one kind of work.
 type Executor interface {
-	// Execute returns when the work is done, or soon after ctx has ended. The Runner sets the ID of the result, and its Failure if
-	// the work has failed after ctx ended.
+	// Execute returns when the work is done, or soon after ctx has ended. The Runner sets the ID of the result, and its
+	// Failure if the work has failed after ctx ended.
 	Execute(ctx context.Context, w Work) wire.ExecutionResult
 }
 
@@ -81,7 +81,11 @@ type task struct {
 // New returns a Runner that begins nothing until Run.
 func New(o Options) *Runner {
 	return &Runner{
-		o: o, outcomes: outcomes{o.Dir}, waiting: make(chan *task, maxWaiting), messages: make(chan Message, 4*atOnce), tasks: map[string]*task{},
+		o:        o,
+		outcomes: outcomes{o.Dir},
+		waiting:  make(chan *task, maxWaiting),
+		messages: make(chan Message, 4*atOnce),
+		tasks:    map[string]*task{},
 	}
 }
 
@@ -221,9 +225,12 @@ func (r *Runner) execute(agent context.Context, t *task, content []byte) wire.Ex
 	defer cancel(nil)
 	defer context.AfterFunc(agent, func() { cancel(errors.New("interrupted: the agent was stopped")) })()
 	defer context.AfterFunc(t.killed, func() { cancel(errKilled) })()
-	defer time.AfterFunc(t.Limit, func() { cancel(fmt.Errorf("killed: it ran longer than its limit of %s", t.Limit)) }).Stop()
+	defer time.AfterFunc(t.Limit, func() {
+		cancel(fmt.Errorf("killed: it ran longer than its limit of %s", t.Limit))
+	}).Stop()
 	live := newLines(func(text string) bool {
-		return len(r.messages) < 2*atOnce && r.send(wire.KindLines, wire.Lines{ID: t.ID, Text: text}) // leaves room for the other messages
+		// leaves room for the other messages
+		return len(r.messages) < 2*atOnce && r.send(wire.KindLines, wire.Lines{ID: t.ID, Text: text})
 	})
 	out := r.o.Executors[t.Kind].Execute(ctx, Work{Payload: t.Payload, Content: content, Live: live})
 	live.close()

@@ -24,8 +24,11 @@ func (f *fakeExecutor) Execute(context.Context, Work) wire.ExecutionResult {
 func startFakeRunner(t *testing.T, dir string, f *fakeExecutor) *Runner {
 	boot := time.Now()
 	r := New(Options{
-		Log: slog.New(slog.DiscardHandler), Dir: dir, Executors: map[string]Executor{"fake": f},
-		Check: func(wire.Execution) error { return nil }, SinceBoot: func() time.Duration { return time.Since(boot) },
+		Log:       slog.New(slog.DiscardHandler),
+		Dir:       dir,
+		Executors: map[string]Executor{"fake": f},
+		Check:     func(wire.Execution) error { return nil },
+		SinceBoot: func() time.Duration { return time.Since(boot) },
 	})
 	go r.Run(t.Context())
 	return r
@@ -76,7 +79,8 @@ func TestOnlyTheNewestOutcomesAreKept(t *testing.T) {
 	}
 }
 
-// FuzzLines checks that each line is sent whole or not at all, however the output is divided, and that messages are bounded.
+// FuzzLines checks that each line is sent whole or not at all, however the output is divided, and that messages are
+// bounded.
 func FuzzLines(f *testing.F) {
 	f.Add([]byte{1, 2, 3, 0, 200, 255, 0, 7})
 	f.Add([]byte{255, 255, 0, 255, 0, 3, 0, 100, 0})

@@ -18,7 +18,8 @@ const (
 	keptAge      = 7 * 24 * time.Hour
 )
 
-// outcomes keeps the last outcomes, in one file each. The files are not synced: an execution whose file is lost counts as interrupted.
+// outcomes keeps the last outcomes, in one file each. The files are not synced: an execution whose file is lost counts
+// as interrupted.
 type outcomes struct{ dir string }
 
 // validID reports whether an id can be the name of a file.

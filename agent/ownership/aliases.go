@@ -45,7 +45,8 @@ func (c *Change) indexFamilies() {
 	}
 }
 
-// aliases returns the other names that the ledger and the steps have for a resource, such as /lib/x for /usr/lib/x, or sshd for ssh.
+// aliases returns the other names that the ledger and the steps have for a resource, such as /lib/x for /usr/lib/x, or
+// sshd for ssh.
 func (c *Change) aliases(ctx context.Context, k key) []key {
 	aliaser, ok := c.collections.Get(k.Collection).(resource.Aliaser)
 	if !ok {
@@ -65,10 +66,12 @@ func (c *Change) aliases(ctx context.Context, k key) []key {
 			f.canonical[name] = append(f.canonical[name], other)
 		}
 	}
-	return slices.DeleteFunc(slices.Clone(f.canonical[aliaser.Canonical(ctx, k.ID)]), func(other key) bool { return other == k })
+	return slices.DeleteFunc(slices.Clone(f.canonical[aliaser.Canonical(ctx, k.ID)]),
+		func(other key) bool { return other == k })
 }
 
-// inherit gives the resource of a step the history that it has under another name, if any: its present state is the agent's work.
+// inherit gives the resource of a step the history that it has under another name, if any: its present state is the
+// agent's work.
 func (c *Change) inherit(ctx context.Context, step int) bool {
 	for _, alias := range c.aliases(ctx, c.key(step)) {
 		r, known := c.ledger.get(alias)
@@ -83,7 +86,8 @@ func (c *Change) inherit(ctx context.Context, step int) bool {
 	return false
 }
 
-// heir returns the name under which a released resource is still declared. want is nil if a step of the change applies it.
+// heir returns the name under which a released resource is still declared. want is nil if a step of the change applies
+// it.
 func (c *Change) heir(ctx context.Context, k key) (alias key, want json.RawMessage, ok bool) {
 	for _, alias := range c.aliases(ctx, k) {
 		if _, released := c.releases[alias]; released {
@@ -122,7 +126,8 @@ func (c *Change) handOver(ctx context.Context, heir key, want json.RawMessage) (
 	return p, err
 }
 
-// passStated adds the attributes that were stated for a released resource to the records of its other names, which restore them later.
+// passStated adds the attributes that were stated for a released resource to the records of its other names, which
+// restore them later.
 func (c *Change) passStated(ctx context.Context, released record) {
 	for _, alias := range c.aliases(ctx, released.key) {
 		if r, known := c.ledger.get(alias); known && !r.Undeclared {

@@ -1,5 +1,5 @@
-// Package ownership records what the agent found before it managed a resource, and plans how to put that back. DESIGN.md explains the
-// rules.
+// Package ownership records what the agent found before it managed a resource, and plans how to put that back.
+// DESIGN.md explains the rules.
 package ownership
 
 import (
@@ -67,7 +67,8 @@ type Ledger struct {
 	records map[key]*record
 }
 
-// Open reads a ledger; its directory is created with the first record. Damaged records are logged and ignored, so their resources stay on the machine.
+// Open reads a ledger; its directory is created with the first record. Damaged records are logged and ignored, so their
+// resources stay on the machine.
 func Open(dir string, log *slog.Logger) (*Ledger, error) {
 	l := &Ledger{dir: dir, records: map[key]*record{}, garbage: true}
 	data, err := os.ReadFile(l.path(recordsFile))
@@ -172,7 +173,8 @@ func (l *Ledger) Keep(content io.Reader) (string, error) {
 	return digest, os.Rename(f.Name(), l.path(digest))
 }
 
-// sparseWriter leaves holes in place of zeros. Otherwise files that cost their user no space could fill the agent's disk.
+// sparseWriter leaves holes in place of zeros. Otherwise files that cost their user no space could fill the agent's
+// disk.
 type sparseWriter struct{ file *os.File }
 
 // Write implements io.Writer.

@@ -25,7 +25,14 @@ type machine struct {
 
 func newMachine(t *testing.T) *machine {
 	m := &machine{T: t, root: t.TempDir(), state: t.TempDir()}
-	s, err := sys.New(sys.Options{Root: m.root, Unprivileged: true, Before: func(sys.Op, string) error { m.operations++; return nil }})
+	s, err := sys.New(sys.Options{
+		Root:         m.root,
+		Unprivileged: true,
+		Before: func(sys.Op, string) error {
+			m.operations++
+			return nil
+		},
+	})
 	m.must(err)
 	t.Cleanup(func() { _ = s.Close() })
 	m.files = files.New(s, files.Options{})
@@ -113,7 +120,8 @@ func TestNothingIsDestroyedWithoutRecord(t *testing.T) {
 	m.end(m.begin("1", -1, wire.VerbApply, "/a"))
 	data, err := os.ReadFile(filepath.Join(m.state, recordsFile))
 	m.must(err)
-	m.must(os.WriteFile(filepath.Join(m.state, recordsFile), []byte(strings.Replace(string(data), "/a", "/b", 1)+"torn"), 0o600))
+	m.must(os.WriteFile(filepath.Join(m.state, recordsFile),
+		[]byte(strings.Replace(string(data), "/a", "/b", 1)+"torn"), 0o600))
 	m.end(m.begin("2", -1, wire.VerbApply, "/c"))
 	for _, name := range []string{"/a", "/b", "/c"} {
 		m.write(name, "text")
@@ -140,7 +148,8 @@ func TestHugeFileIsNotTakenOver(t *testing.T) {
 	m := newMachine(t)
 	m.write("/a", "")
 	m.must(os.Truncate(m.root+"/a", 1<<32))
-	if err := m.begin("1", -1, wire.VerbApply, "/a").Reach(t.Context(), 0); err == nil || !strings.Contains(err.Error(), "move it away") {
+	if err := m.begin("1", -1, wire.VerbApply, "/a").Reach(t.Context(), 0); err == nil ||
+		!strings.Contains(err.Error(), "move it away") {
 		t.Errorf("got %v", err)
 	}
 }

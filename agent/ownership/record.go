@@ -47,9 +47,19 @@ type Watched func(collection, id string) json.RawMessage
 // Change returns the Change for the steps of an order. The order of a dry run is "".
 func (l *Ledger) Change(collections resource.Set, watched Watched, order string, steps []*wire.Step) *Change {
 	c := &Change{
-		ledger: l, collections: collections, watched: watched, order: order, steps: steps, first: map[key]int{}, dirs: map[key]bool{},
-		releases: map[key]int{}, parents: map[int][]key{}, effects: map[key]resource.Effect{}, inUse: map[key]bool{},
-		unwanted: map[string][]string{}, once: map[string]func() (any, error){},
+		ledger:      l,
+		collections: collections,
+		watched:     watched,
+		order:       order,
+		steps:       steps,
+		first:       map[key]int{},
+		dirs:        map[key]bool{},
+		releases:    map[key]int{},
+		parents:     map[int][]key{},
+		effects:     map[key]resource.Effect{},
+		inUse:       map[key]bool{},
+		unwanted:    map[string][]string{},
+		once:        map[string]func() (any, error){},
 	}
 	c.indexReleases()
 	return c
@@ -72,8 +82,8 @@ func (c *Change) observe(ctx context.Context, k key, want json.RawMessage) (reso
 	return resource.Record(ctx, restorer, k.ID, want, c.ledger)
 }
 
-// Begin records all resources of the order that have no record, since one step may change the resource of another. journaled is the last
-// step that an earlier run of the order began, or -1.
+// Begin records all resources of the order that have no record, since one step may change the resource of another.
+// journaled is the last step that an earlier run of the order began, or -1.
 func (c *Change) Begin(ctx context.Context, journaled int) {
 	c.journaled = journaled
 	for i, s := range c.steps {
@@ -99,11 +109,13 @@ func (c *Change) Begin(ctx context.Context, journaled int) {
 	}
 }
 
-// record records the resource of a step, or updates what this order has recorded: a resource may have appeared, for instance with the
-// package pkg, and a content may have been edited. It does nothing once the agent may have changed the resource.
+// record records the resource of a step, or updates what this order has recorded: a resource may have appeared, for
+// instance with the package pkg, and a content may have been edited. It does nothing once the agent may have changed
+// the resource.
 func (c *Change) record(ctx context.Context, step int, pkg string) error {
 	r, known := c.ledger.get(c.key(step))
-	if first, ok := c.first[r.key]; !ok || first != step || step <= c.journaled || (r.Exists && r.Copy == "" && !c.mayReplace(r.key)) {
+	if first, ok := c.first[r.key]; !ok || first != step || step <= c.journaled ||
+		(r.Exists && r.Copy == "" && !c.mayReplace(r.key)) {
 		return nil
 	}
 	if c.inherit(ctx, step) {
@@ -128,8 +140,8 @@ func (c *Change) record(ctx context.Context, step int, pkg string) error {
 	return nil
 }
 
-// mayReplace reports whether a resource may take the place of one that the order releases, as when a link replaces a file or an entry is
-// renamed. What was found at the beginning of the order is then not its original.
+// mayReplace reports whether a resource may take the place of one that the order releases, as when a link replaces a
+// file or an entry is renamed. What was found at the beginning of the order is then not its original.
 func (c *Change) mayReplace(k key) bool {
 	_, wasLink := c.releases[key{"links", k.ID}]
 	return wasLink || (len(c.releases) > 0 && collection.Has(k.Collection))
@@ -184,7 +196,8 @@ func (c *Change) Records(step int) bool {
 // Reach brings the record up to date when a step's turn has come. After an error the step must not run.
 func (c *Change) Reach(ctx context.Context, step int) error { return c.record(ctx, step, "") }
 
-// RecordAgain replaces the record of a step's resource after a release has changed it: what was found was the released resource's work.
+// RecordAgain replaces the record of a step's resource after a release has changed it: what was found was the released
+// resource's work.
 func (c *Change) RecordAgain(ctx context.Context, step int) {
 	r, known := c.ledger.get(c.key(step))
 	if now, err := c.observe(ctx, r.key, c.steps[step].Want); err == nil && known {
@@ -231,8 +244,8 @@ func (c *Change) recordAppeared(ctx context.Context, step int, pkg string) {
 	}
 }
 
-// End deletes the records of released resources, and of those on which a failed order had no effect: what somebody puts there later is
-// not the agent's. results has all steps.
+// End deletes the records of released resources, and of those on which a failed order had no effect: what somebody puts
+// there later is not the agent's. results has all steps.
 func (c *Change) End(ctx context.Context, results []wire.StepResult) {
 	for k, step := range c.first {
 		if results[step].Status == wire.StatusOK {
@@ -243,7 +256,8 @@ func (c *Change) End(ctx context.Context, results []wire.StepResult) {
 		}
 		r, _ := c.ledger.get(k)
 		now, err := c.observe(ctx, k, c.steps[step].Want)
-		untouched := (err == nil && reflect.DeepEqual(now, r.Original)) || (err != nil && results[step].Status == wire.StatusSkipped)
+		untouched := (err == nil && reflect.DeepEqual(now, r.Original)) ||
+			(err != nil && results[step].Status == wire.StatusSkipped)
 		removed := results[step].Status == wire.StatusUndone && r.Added && (err != nil || !now.Exists)
 		if removed || (untouched && !(r.Added && r.Exists)) {
 			c.ledger.delete(k)

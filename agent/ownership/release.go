@@ -15,7 +15,8 @@ import (
 	"github.com/muster-hq/muster/internal/collection"
 )
 
-// indexReleases finds the steps that release resources. A parent directory that the agent made goes with the last of them below it.
+// indexReleases finds the steps that release resources. A parent directory that the agent made goes with the last of
+// them below it.
 func (c *Change) indexReleases() {
 	for i, s := range c.steps {
 		if s.Verb == wire.VerbRelease && s.Action == "" {
@@ -93,7 +94,13 @@ func (c *Change) plan(ctx context.Context, k key, step int) (resource.Plan, erro
 		return c.handOver(ctx, heir, want)
 	}
 	p, err := restorer.Restore(c.WithPeers(ctx, k.Collection), k.ID, resource.Release{
-		History: r.History, Purge: s.Purge, Stop: s.Action == wire.ActionStop, Undo: c.undo, Dropped: s.Dropped, Copies: c.ledger, Change: c,
+		History: r.History,
+		Purge:   s.Purge,
+		Stop:    s.Action == wire.ActionStop,
+		Undo:    c.undo,
+		Dropped: s.Dropped,
+		Copies:  c.ledger,
+		Change:  c,
 		Applied: c.watched(k.Collection, k.ID),
 	})
 	if err == nil {

@@ -8,9 +8,11 @@ import (
 	"github.com/muster-hq/muster/dispatch/wire"
 )
 
-// Snapshot records a resource as it is now, with its missing parents, unless the ledger has it. It is for a ledger of its own, from which
-// one change is undone. want has the attributes that may change. Call Sync before they do.
-func (l *Ledger) Snapshot(ctx context.Context, collections resource.Set, collection, id string, want json.RawMessage) (exists bool, err error) {
+// Snapshot records a resource as it is now, with its missing parents, unless the ledger has it. It is for a ledger of
+// its own, from which one change is undone. want has the attributes that may change. Call Sync before they do.
+func (l *Ledger) Snapshot(
+	ctx context.Context, collections resource.Set, collection, id string, want json.RawMessage,
+) (exists bool, err error) {
 	c := l.Change(collections, nil, "", nil)
 	r, known := l.get(keyOf(collection, id))
 	if !known {
@@ -26,7 +28,8 @@ func (l *Ledger) Snapshot(ctx context.Context, collections resource.Set, collect
 	return r.Exists, nil
 }
 
-// Undo returns the Change whose steps release resources to their snapshots. applied returns what the change has applied.
+// Undo returns the Change whose steps release resources to their snapshots. applied returns what the change has
+// applied.
 func (l *Ledger) Undo(collections resource.Set, applied Watched, steps []*wire.Step) *Change {
 	c := l.Change(collections, applied, "", steps)
 	c.undo = true

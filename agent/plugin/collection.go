@@ -130,8 +130,8 @@ func (c *Collection) compare(ctx context.Context, d *Description, r request) (re
 	return d.compare(r, state), nil
 }
 
-// Check compares the stated attributes with what the plugin reads. Other values count only if two reads in a row agree on them: a state
-// that always changes is one error, not a new report each time.
+// Check compares the stated attributes with what the plugin reads. Other values count only if two reads in a row agree
+// on them: a state that always changes is one error, not a new report each time.
 func (c *Collection) Check(ctx context.Context, id string, want json.RawMessage) (resource.Diff, error) {
 	d, r, err := c.prepare(ctx, id, want)
 	if err != nil {
@@ -141,7 +141,8 @@ func (c *Collection) Check(ctx context.Context, id string, want json.RawMessage)
 	var last resource.Diff
 	for range 3 {
 		diff, err := c.compare(ctx, d, r)
-		if err != nil || diff.Empty() || diff.Expected["present"] != nil || diff.Expected[collection.Differs] != nil || reflect.DeepEqual(diff, last) {
+		if err != nil || diff.Empty() || diff.Expected["present"] != nil ||
+			diff.Expected[collection.Differs] != nil || reflect.DeepEqual(diff, last) {
 			return diff, err
 		}
 		last = diff

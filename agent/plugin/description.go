@@ -122,7 +122,8 @@ func (d *Description) compile() (err error) {
 			return fmt.Errorf("the property %s must be an object", name)
 		}
 		// Within allOf, a string does not pass for a number.
-		if p.compiled, err = jsonschema.Compile(fmt.Appendf(nil, `{"secret":%t,"allOf":[%s]}`, p.Secret, properties[name])); err != nil {
+		p.compiled, err = jsonschema.Compile(fmt.Appendf(nil, `{"secret":%t,"allOf":[%s]}`, p.Secret, properties[name]))
+		if err != nil {
 			return err
 		}
 		d.properties[name] = p
@@ -156,8 +157,8 @@ func (d *Description) shown(name string, value any) any {
 	return value
 }
 
-// parseObject decodes one JSON object, without its members that are null. Equal numbers get the same spelling. Errors quote nothing of
-// the input, which may be secret.
+// parseObject decodes one JSON object, without its members that are null. Equal numbers get the same spelling. Errors
+// quote nothing of the input, which may be secret.
 func parseObject(data []byte, maxBytes, depth int) (object resource.State, err error) {
 	value := jsontext.Value(bytes.Clone(bytes.TrimSpace(data)))
 	switch {
@@ -168,7 +169,8 @@ func parseObject(data []byte, maxBytes, depth int) (object resource.State, err e
 	}
 	var syntax *jsontext.SyntacticError
 	if errors.As(value.Canonicalize(jsontext.CanonicalizeRawInts(false)), &syntax) {
-		return nil, fmt.Errorf("it is not valid JSON at byte %d: print one object, and messages on standard error", syntax.ByteOffset+1)
+		return nil, fmt.Errorf("it is not valid JSON at byte %d: print one object, and messages on standard error",
+			syntax.ByteOffset+1)
 	}
 	decoder := json.NewDecoder(bytes.NewReader(value))
 	decoder.UseNumber()

@@ -79,12 +79,14 @@ func (d *Description) parseFacts(prefix string, answer []byte) (resource.State, 
 		facts[prefix+name] = value
 	}
 	if len(facts) > maxFacts || len(encode(facts)) > maxFactBytes {
-		return nil, fmt.Errorf("it has more than %d facts or %d KiB: use an inventory command for large documents", maxFacts, maxFactBytes>>10)
+		return nil, fmt.Errorf("it has more than %d facts or %d KiB: use an inventory command for large documents",
+			maxFacts, maxFactBytes>>10)
 	}
 	return facts, nil
 }
 
-// Facts adds the facts of plugins to those of a machine. Plugins run in the background, so that none delays other facts.
+// Facts adds the facts of plugins to those of a machine. Plugins run in the background, so that none delays other
+// facts.
 type Facts struct {
 	inventory.Machine
 	sys  *sys.Machine
@@ -106,7 +108,8 @@ type factSource struct {
 	failure string // that was logged
 }
 
-// NewFacts returns facts that are kept in file, unless it is "": a host must not drop out of selectors while its agent starts.
+// NewFacts returns facts that are kept in file, unless it is "": a host must not drop out of selectors while its agent
+// starts.
 func NewFacts(base inventory.Machine, m *sys.Machine, file string, log *slog.Logger) *Facts {
 	f := &Facts{Machine: base, sys: m, log: log, file: file, sources: map[string]*factSource{}}
 	if data, err := os.ReadFile(file); err != nil || json.Unmarshal(data, &f.values) != nil || f.values == nil {
@@ -174,7 +177,8 @@ func (f *Facts) Update(ctx context.Context) {
 	}
 }
 
-// read runs one plugin. If it fails, its last facts stay. The reason may quote secrets, so it is neither a fact nor logged.
+// read runs one plugin. If it fails, its last facts stay. The reason may quote secrets, so it is neither a fact nor
+// logged.
 func (f *Facts) read(ctx context.Context, s *factSource) {
 	facts, interval, err := s.readFacts(ctx)
 	if ctx.Err() != nil {

@@ -1,4 +1,5 @@
-// Package plugin makes collections and facts of executables. docs/reference/plugins.md describes the protocol, and DESIGN.md the limits.
+// Package plugin makes collections and facts of executables. docs/reference/plugins.md describes the protocol, and
+// DESIGN.md the limits.
 package plugin
 
 import (
@@ -67,7 +68,8 @@ func (p *Program) version() (sys.Info, error) {
 	}
 	switch i, err := p.Machine.StatProtected(p.Path); {
 	case errors.Is(err, fs.ErrNotExist):
-		return i, fmt.Errorf("plugin %s %w: put it at %s with mode 755, for example as a file of the application", p.Name(), errNotInstalled, p.Path)
+		return i, fmt.Errorf("plugin %s %w: put it at %s with mode 755, for example as a file of the application",
+			p.Name(), errNotInstalled, p.Path)
 	case !pluginName.MatchString(p.Name()):
 		return i, fmt.Errorf("%q is ignored: name a plugin with small letters, digits, - and _, without an extension", p.Path)
 	case err != nil:
@@ -122,9 +124,13 @@ func (p *Program) call(ctx context.Context, d *Description, verb string, r reque
 		seconds = d.Limits.ApplySeconds
 	}
 	o, err := job{
-		Argv: []string{p.Machine.HostPath(p.Path), verb}, Dir: root, Stdin: append(encode(r), '\n'),
-		Env:     append(r.environment(), "MUSTER_ROOT="+strings.TrimSuffix(root, "/"), "HOME="+cmp.Or(os.Getenv("HOME"), "/root")),
-		Timeout: time.Duration(seconds) * time.Second, MemoryMiB: d.Limits.MemoryMiB,
+		Argv:  []string{p.Machine.HostPath(p.Path), verb},
+		Dir:   root,
+		Stdin: append(encode(r), '\n'),
+		Env: append(r.environment(), "MUSTER_ROOT="+strings.TrimSuffix(root, "/"),
+			"HOME="+cmp.Or(os.Getenv("HOME"), "/root")),
+		Timeout:   time.Duration(seconds) * time.Second,
+		MemoryMiB: d.Limits.MemoryMiB,
 	}.start(ctx)
 	if err == nil && o.Failure == "" {
 		return []byte(o.Stdout), nil

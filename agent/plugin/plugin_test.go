@@ -25,7 +25,8 @@ func TestMain(m *testing.M) {
 			os.Exit(1)
 		}
 	case "reserve": // as the runtimes of Java and Node.js do
-		if _, err := syscall.Mmap(-1, 0, 1<<30, syscall.PROT_WRITE, syscall.MAP_ANON|syscall.MAP_PRIVATE|syscall.MAP_NORESERVE); err == nil {
+		if _, err := syscall.Mmap(-1, 0, 1<<30, syscall.PROT_WRITE,
+			syscall.MAP_ANON|syscall.MAP_PRIVATE|syscall.MAP_NORESERVE); err == nil {
 			sleep(context.Background(), 5*sampleInterval)
 			fmt.Println(`{"present":true,"size":1}`)
 		}
@@ -55,7 +56,8 @@ func start(t *testing.T) *resourcetest.Directory {
 
 // write writes the plugin "p". more is added to its description.
 func write(d *resourcetest.Directory, dir, more, read, apply string) {
-	script := fmt.Sprintf("#!/bin/sh\ncase $1 in\ndescribe) echo '{%s%s}';;\nread) %s\n;;\napply) %s\n;;\nesac\n", testSchema, more, read, apply)
+	script := fmt.Sprintf("#!/bin/sh\ncase $1 in\ndescribe) echo '{%s%s}';;\nread) %s\n;;\napply) %s\n;;\nesac\n",
+		testSchema, more, read, apply)
 	d.Must(d.Machine.WriteFile(dir+"/p", []byte(script), sys.Attr{Perm: 0o755, UID: -1, GID: -1}))
 }
 
@@ -65,7 +67,11 @@ func suite(t *testing.T, run resourcetest.Runner) {
 	d := start(t)
 	write(d, CollectionDir, `,"watch":["/data"]`, readSize, applySize)
 	run(t, d.Collection, resourcetest.Case{
-		ID: "a", Want: `{"size":"1.0"}`, Other: `{"size":9007199254740993}`, Absent: `{"ensure":"absent"}`, Slow: true,
+		ID:       "a",
+		Want:     `{"size":"1.0"}`,
+		Other:    `{"size":9007199254740993}`,
+		Absent:   `{"ensure":"absent"}`,
+		Slow:     true,
 		Invalid:  map[string]string{`{"size":"big"}`: "an integer is required", `{"age":1}`: "readOnly"},
 		BadIDs:   map[string]string{"../a": "rename", "-rf": "rename"},
 		Snapshot: func(*testing.T) string { return d.Sh("grep -r . data || true") },
@@ -78,20 +84,24 @@ func TestMisbehavingPluginFailsAndLeavesNoProcess(t *testing.T) {
 		"hangs":         {`"readSeconds":1`, `trap '' TERM; sleep 600`, "longer than 1s"},
 		"floods":        {``, `yes`, "more than 1 MiB"},
 		"floods errors": {``, `yes >&2`, "more than 1 MiB"},
-		"eats memory":   {`"memoryMiB":40,"readSeconds":45`, `for i in 1 2 3 4 5 6; do (setsid ` + eater + ` &); done; sleep 600`, "more than 40 MiB"},
-		"forks":         {`"readSeconds":45`, `for i in $(seq 300); do sleep 600 & done; wait`, "more than 256 processes"},
-		"crashes":       {``, `kill -SEGV 0`, "SIGSEGV"},
-		"raises limit":  {`"memoryMiB":9999`, ``, "from 1 to 1024"},
-		"is silent":     {``, `true`, "it is empty"},
-		"chats":         {``, `echo '{"present":true}' $MUSTER_ATTR_token`, "not valid JSON"},
-		"leaks":         {``, `printf '\033[2J\n' >&2; cat >&2; exit 3`, `"token":"***"`},
-		"does nothing":  {``, `echo '{"present":true,"size":2}'`, "reported success, but read still differs in: size, token"},
-		"wrong type":    {``, `echo '{"present":true,"size":"1"}'`, "size does not match"},
-		"unknown key":   {``, `echo '{"present":true,"error":1}'`, "unknown attribute"},
-		"no presence":   {``, `echo '{"size":1}'`, `needs "present"`},
-		"huge":          {``, `printf '{"present":true,"note":"%20000s"}' x`, "larger than 16 KiB"},
-		"deep":          {``, `echo '{"present":true,"note":[[[[[[[[[[1]]]]]]]]]]}'`, "nested"},
-		"escapes":       {``, `printf %s '{"present":true,"note":"\u001b"}'`, "control character"},
+		"eats memory": {
+			`"memoryMiB":40,"readSeconds":45`,
+			`for i in 1 2 3 4 5 6; do (setsid ` + eater + ` &); done; sleep 600`,
+			"more than 40 MiB",
+		},
+		"forks":        {`"readSeconds":45`, `for i in $(seq 300); do sleep 600 & done; wait`, "more than 256 processes"},
+		"crashes":      {``, `kill -SEGV 0`, "SIGSEGV"},
+		"raises limit": {`"memoryMiB":9999`, ``, "from 1 to 1024"},
+		"is silent":    {``, `true`, "it is empty"},
+		"chats":        {``, `echo '{"present":true}' $MUSTER_ATTR_token`, "not valid JSON"},
+		"leaks":        {``, `printf '\033[2J\n' >&2; cat >&2; exit 3`, `"token":"***"`},
+		"does nothing": {``, `echo '{"present":true,"size":2}'`, "reported success, but read still differs in: size, token"},
+		"wrong type":   {``, `echo '{"present":true,"size":"1"}'`, "size does not match"},
+		"unknown key":  {``, `echo '{"present":true,"error":1}'`, "unknown attribute"},
+		"no presence":  {``, `echo '{"size":1}'`, `needs "present"`},
+		"huge":         {``, `printf '{"present":true,"note":"%20000s"}' x`, "larger than 16 KiB"},
+		"deep":         {``, `echo '{"present":true,"note":[[[[[[[[[[1]]]]]]]]]]}'`, "nested"},
+		"escapes":      {``, `printf %s '{"present":true,"note":"\u001b"}'`, "control character"},
 	} {
 		t.Run(name, func(t *testing.T) {
 			d := start(t)
@@ -174,7 +184,8 @@ func TestFactsOutlastRestartAndFailure(t *testing.T) {
 	expect := func(size string, failed bool) {
 		t.Helper()
 		f.Update(t.Context())
-		if all := open().Facts(); text(all["plugin.p.size"]) != size || (all["plugin.p.error"] != nil) != failed || all["kernelName"] != "linux" {
+		if all := open().Facts(); text(all["plugin.p.size"]) != size ||
+			(all["plugin.p.error"] != nil) != failed || all["kernelName"] != "linux" {
 			t.Errorf("want size %s and failed %t: %v", size, failed, all)
 		}
 	}

@@ -65,8 +65,8 @@ func statusField(status, name string) (n int) {
 	return n
 }
 
-// usage returns the number of descendants, and the memory that they have written to. Address space does not count: the runtimes of Go,
-// Java and Node.js reserve gigabytes.
+// usage returns the number of descendants, and the memory that they have written to. Address space does not count: the
+// runtimes of Go, Java and Node.js reserve gigabytes.
 func (t *processTree) usage() (processes, kib int) {
 	pids := t.list()
 	for _, pid := range pids {
@@ -99,7 +99,8 @@ func (t *processTree) reap() {
 	}
 }
 
-// killOrphans kills what a supervisor that died has left: the processes of its session, and those with a mark in their environment.
+// killOrphans kills what a supervisor that died has left: the processes of its session, and those with a mark in their
+// environment.
 func killOrphans(session int, mark string) {
 	const quietRounds = 3 // the environment cannot be read while a process starts another program
 	for quiet, deadline := 0, time.Now().Add(killTimeout); quiet < quietRounds && time.Now().Before(deadline); quiet++ {

@@ -23,7 +23,8 @@ type request struct {
 
 // checkName refuses names that are unsafe in a path or as an argument, so that plugins need not.
 func checkName(name string) error {
-	if name == "" || strings.ContainsAny(name[:1], "-.") || strings.Contains(name, "/") || strings.ContainsFunc(name, unicode.IsControl) {
+	if name == "" || strings.ContainsAny(name[:1], "-.") || strings.Contains(name, "/") ||
+		strings.ContainsFunc(name, unicode.IsControl) {
 		return fmt.Errorf("rename the resource %.70q: a plugin gets no name that begins with - or a dot, or contains /", name)
 	}
 	return nil

@@ -15,7 +15,8 @@ import (
 // original is the record of a resource.
 type original struct{ Found, Stated resource.State }
 
-// hang is a timeout of Record. An order records each of its resources several times, and should wait for a hanging plugin only once.
+// hang is a timeout of Record. An order records each of its resources several times, and should wait for a hanging
+// plugin only once.
 type hang struct {
 	err     error
 	version sys.Info
@@ -25,7 +26,9 @@ type hang struct {
 const hangMemory = 5 * time.Second
 
 // Record implements resource.Restorer.
-func (c *Collection) Record(ctx context.Context, id string, want json.RawMessage, _ resource.Copies) (resource.Original, error) {
+func (c *Collection) Record(
+	ctx context.Context, id string, want json.RawMessage, _ resource.Copies,
+) (resource.Original, error) {
 	version, _ := c.program.version() // prepare returns the error
 	c.mu.Lock()
 	hung := c.hung
@@ -45,7 +48,10 @@ func (c *Collection) Record(ctx context.Context, id string, want json.RawMessage
 		defer c.mu.Unlock()
 		c.hung = hang{err: err, version: version, until: time.Now().Add(hangMemory)}
 	}
-	return resource.Original{Exists: state["present"] == true, State: encode(original{Found: state, Stated: r.Attributes})}, err
+	return resource.Original{
+		Exists: state["present"] == true,
+		State:  encode(original{Found: state, Stated: r.Attributes}),
+	}, err
 }
 
 // Restore implements resource.Restorer: it applies the state that Record has read.
@@ -66,7 +72,8 @@ func (c *Collection) Restore(ctx context.Context, id string, release resource.Re
 		return resource.Plan{}, err
 	}
 	applied, _ := collection.CutSecrets(release.Applied)
-	if last, err := d.parseRequest(id, applied); err == nil && !release.Undo { // a password may have changed since the record
+	// A password may have changed since the record.
+	if last, err := d.parseRequest(id, applied); err == nil && !release.Undo {
 		old.Stated = last.Attributes
 	}
 	r := d.requestFor(id, old.Stated)

@@ -22,7 +22,8 @@ import (
 	"github.com/muster-hq/muster/agent/sys"
 )
 
-// SupervisorCommand is the argument with which this program starts itself for each call of a plugin. It must then call Supervise.
+// SupervisorCommand is the argument with which this program starts itself for each call of a plugin. It must then call
+// Supervise.
 const SupervisorCommand = "supervise-plugin"
 
 const (
@@ -79,8 +80,8 @@ func (j job) start(ctx context.Context) (o outcome, err error) {
 	return o, json.Unmarshal(output, &o)
 }
 
-// Supervise reads a job, runs it within its limits, and writes its outcome. It needs a process of its own: it adopts the orphans of the
-// plugin, and kills all its descendants before it returns.
+// Supervise reads a job, runs it within its limits, and writes its outcome. It needs a process of its own: it adopts
+// the orphans of the plugin, and kills all its descendants before it returns.
 func Supervise(ctx context.Context, stdin io.Reader, stdout io.Writer) error {
 	ctx, stop := signal.NotifyContext(ctx, syscall.SIGTERM)
 	defer stop()
@@ -88,7 +89,8 @@ func Supervise(ctx context.Context, stdin io.Reader, stdout io.Writer) error {
 	if err := json.NewDecoder(stdin).Decode(&j); err != nil {
 		return err
 	}
-	if err := errors.Join(unix.Prctl(unix.PR_SET_CHILD_SUBREAPER, 1, 0, 0, 0), unix.Setrlimit(unix.RLIMIT_CORE, &unix.Rlimit{})); err != nil {
+	if err := errors.Join(unix.Prctl(unix.PR_SET_CHILD_SUBREAPER, 1, 0, 0, 0),
+		unix.Setrlimit(unix.RLIMIT_CORE, &unix.Rlimit{})); err != nil {
 		return err
 	}
 	_ = os.WriteFile("/proc/self/oom_score_adj", []byte("1000"), 0) // the plugin inherits it; some containers forbid it
@@ -113,7 +115,11 @@ func (j job) run(ctx context.Context, m *sys.Machine) outcome {
 		}
 	})
 	r, err := m.Run(ctx, sys.Command{
-		Argv: j.Argv, Env: j.Env, Dir: j.Dir, Stdin: j.Stdin, Limit: maxOutput,
+		Argv:    j.Argv,
+		Env:     j.Env,
+		Dir:     j.Dir,
+		Stdin:   j.Stdin,
+		Limit:   maxOutput,
 		OnLimit: func() { stop(fmt.Errorf("it printed more than %d MiB", maxOutput>>20)) },
 	})
 	exceeded := context.Cause(ctx)

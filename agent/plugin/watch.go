@@ -6,8 +6,8 @@ import (
 	"time"
 )
 
-// A plugin whose read writes to a watched path would cause checks without end. So a resource gets eventBurst events at once, and then one
-// for each eventRefill.
+// A plugin whose read writes to a watched path would cause checks without end. So a resource gets eventBurst events at
+// once, and then one for each eventRefill.
 const (
 	eventBurst  = 10
 	eventRefill = 10 * time.Second
@@ -22,7 +22,8 @@ func (c *Collection) Watch(ctx context.Context, ids []string, changed func(id st
 	defer stop()
 	wg.Go(func() {
 		for last := time.Now(); sleep(ctx, minInterval*time.Second); {
-			if d, _ := c.program.lastDescription(); d != nil && d.Interval > 0 && time.Since(last).Seconds() >= float64(d.Interval) {
+			if d, _ := c.program.lastDescription(); d != nil && d.Interval > 0 &&
+				time.Since(last).Seconds() >= float64(d.Interval) {
 				last = time.Now()
 				for _, id := range ids {
 					changed(id)

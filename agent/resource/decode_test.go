@@ -38,7 +38,8 @@ func TestDecode(t *testing.T) {
 		}
 	}
 	var s sample
-	if err := resource.Decode(json.RawMessage(`{"name":null,"n":3,"list":["a"]}`), &s); err != nil || s.Name != nil || s.N != 3 || len(s.List) != 1 || s.own != 0 {
+	if err := resource.Decode(json.RawMessage(`{"name":null,"n":3,"list":["a"]}`), &s); err != nil || s.Name != nil ||
+		s.N != 3 || len(s.List) != 1 || s.own != 0 {
 		t.Errorf("Decode = %+v, %v", s, err)
 	}
 	for _, empty := range []string{"", "  ", "{}"} {
@@ -52,7 +53,8 @@ func TestEnsure(t *testing.T) {
 	if w, err := resource.Ensure("", "present"); w != "present" || err != nil {
 		t.Errorf("default = %q, %v", w, err)
 	}
-	if _, err := resource.Ensure("gone", "present", "absent"); err == nil || !strings.Contains(err.Error(), "present, absent") {
+	if _, err := resource.Ensure("gone", "present", "absent"); err == nil ||
+		!strings.Contains(err.Error(), "present, absent") {
 		t.Errorf("unknown word = %v", err)
 	}
 }

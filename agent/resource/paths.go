@@ -9,8 +9,8 @@ import (
 	"time"
 )
 
-// Paths watches resources whose files are known only once they have been checked, such as the members of an archive. The zero value is
-// ready for concurrent use.
+// Paths watches resources whose files are known only once they have been checked, such as the members of an archive.
+// The zero value is ready for concurrent use.
 type Paths struct {
 	mu      sync.Mutex
 	byID    map[string][]string

@@ -11,8 +11,8 @@ type Previewer interface {
 	Preview(ctx context.Context, id string, want json.RawMessage) error
 }
 
-// Peers describes the other resources of a collection, for changes that affect more than one: removing a package also removes the
-// packages that depend on it.
+// Peers describes the other resources of a collection, for changes that affect more than one: removing a package also
+// removes the packages that depend on it.
 type Peers struct {
 	// Removed has the ids that the same change removes, in an earlier or a later step.
 	Removed []string

@@ -97,7 +97,8 @@ type AccountWatcher interface {
 	WatchAccounts(ctx context.Context, changed func()) error
 }
 
-// Explainer is a collection that can say more about a difference than Check does, at a cost that only a report is worth.
+// Explainer is a collection that can say more about a difference than Check does, at a cost that only a report is
+// worth.
 type Explainer interface {
 	// Explain adds details to the Observed of a Diff that Check returned. It adds nothing if it fails.
 	Explain(ctx context.Context, id string, want json.RawMessage, observed State)

@@ -7,12 +7,13 @@ import (
 	"slices"
 )
 
-// Restorer is a collection that can put a resource back as it was before an application managed it. Resources of other collections stay
-// on the machine. Both methods change nothing, and may run at the same time as other calls for the id.
+// Restorer is a collection that can put a resource back as it was before an application managed it. Resources of other
+// collections stay on the machine. Both methods change nothing, and may run at the same time as other calls for the id.
 type Restorer interface {
 	// Record describes a resource before want is applied to it.
 	Record(ctx context.Context, id string, want json.RawMessage, copies Copies) (Original, error)
-	// Restore plans what happens to a resource that no application declares any more. If the plan is interrupted, it is made again.
+	// Restore plans what happens to a resource that no application declares any more. If the plan is interrupted, it is
+	// made again.
 	Restore(ctx context.Context, id string, r Release) (Plan, error)
 }
 
@@ -61,7 +62,8 @@ func (o Original) Decode(state any) error {
 // History is what the agent knows about the origin of a resource.
 type History struct {
 	Original
-	// Added says that the resource did not exist when its first change began. If it Exists too, an earlier step of that change made it.
+	// Added says that the resource did not exist when its first change began. If it Exists too, an earlier step of that
+	// change made it.
 	Added bool `json:"added,omitempty"`
 	// Package is the package whose installation made the resource, or "".
 	Package string `json:"package,omitempty"`
@@ -91,7 +93,8 @@ func (r Release) WasAbsent() bool {
 	return json.Unmarshal(r.Applied, &applied) == nil && applied.Ensure == Absent
 }
 
-// PutsBack reports whether a resource that does not exist is to be made again, since it was removed for its description.
+// PutsBack reports whether a resource that does not exist is to be made again, since it was removed for its
+// description.
 func (r Release) PutsBack() bool { return r.WasAbsent() && r.Exists && !r.Added && !r.Purge }
 
 // Change describes the other steps of the change that releases a resource. Its responses are the same in a dry run.

@@ -8,8 +8,9 @@ import (
 	"github.com/muster-hq/muster/internal/collection"
 )
 
-// The functions of this file call a collection with the wanted attributes of a step, and mask the step's secrets in the results. So
-// collections need not know which attributes were rendered from secret settings, except to keep them out of arguments.
+// The functions of this file call a collection with the wanted attributes of a step, and mask the step's secrets in the
+// results. So collections need not know which attributes were rendered from secret settings, except to keep them out of
+// arguments.
 
 type secretsKey struct{}
 

@@ -4,7 +4,8 @@ import "strings"
 
 // Family is a collection that stands for others which are not known in advance. They are named FAMILY.MEMBER.
 type Family interface {
-	// Member returns a collection, or nil if no member can have the name. It does not look at the machine: the member may be installed later.
+	// Member returns a collection, or nil if no member can have the name. It does not look at the machine: the member may
+	// be installed later.
 	Member(name string) Collection
 }
 

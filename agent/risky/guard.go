@@ -75,8 +75,8 @@ func (m *Machine) startGuard(ctx context.Context, id string) error {
 	return fmt.Errorf("start the guard: %w", context.Cause(ctx))
 }
 
-// RunGuard waits until the pending trial has ended, and undoes its change if the agent does not decide in time. It then restarts an agent
-// that is gone or has read the new files. Several guards may run.
+// RunGuard waits until the pending trial has ended, and undoes its change if the agent does not decide in time. It then
+// restarts an agent that is gone or has read the new files. Several guards may run.
 func (m *Machine) RunGuard(ctx context.Context) error {
 	watched, err := ReadRecord(m.State)
 	if err != nil {

@@ -31,7 +31,11 @@ func newFixture(t *testing.T) *fixture {
 	system, err := sys.New(sys.Options{Root: f.root, Unprivileged: os.Geteuid() != 0})
 	f.must(err)
 	t.Cleanup(func() { system.Close() })
-	m := &Machine{Log: slog.New(slog.DiscardHandler), State: t.TempDir(), Collections: resource.Set{"files": files.New(system, files.Options{})}}
+	m := &Machine{
+		Log:         slog.New(slog.DiscardHandler),
+		State:       t.TempDir(),
+		Collections: resource.Set{"files": files.New(system, files.Options{})},
+	}
 	f.Trial = m.Open("order", "change 1", nil)
 	f.must(errors.Join(os.WriteFile(f.root+"/a", []byte("old"), 0o600), os.WriteFile(f.root+"/b", []byte("old"), 0o600)))
 	return f
@@ -111,7 +115,8 @@ func TestInterruptedUndoIsCompleted(t *testing.T) {
 
 func TestUndoContinuesAfterErrorAndReportsIt(t *testing.T) {
 	f := newFixture(t)
-	f.must(errors.Join(f.change(0, "/a", true), f.change(1, "/b", true), os.Remove(f.root+"/b"), os.Mkdir(f.root+"/b", 0o700)))
+	f.must(errors.Join(f.change(0, "/a", true), f.change(1, "/b", true),
+		os.Remove(f.root+"/b"), os.Mkdir(f.root+"/b", 0o700)))
 	f.must(f.End(t.Context(), "why", nil))
 	f.expect("old ", "undone in part: why\nput back: /a\nnot undone: /b (")
 }
@@ -119,12 +124,21 @@ func TestUndoContinuesAfterErrorAndReportsIt(t *testing.T) {
 func TestUndoReportsEditsThatAreLost(t *testing.T) {
 	const archive, checkout = `{"path":"$D/app","source":"$D/`, `{"path":"$D/app","force":true,"url":"$D/origin","revision":"`
 	for name, c := range map[string]struct{ collection, id, first, second, content, report string }{
-		"archive":        {"archives", "$D/app#a", archive + `1"}`, archive + `2"}`, "one", "(edits by hand are lost: page (content))"},
-		"same archive":   {"archives", "$D/app#a", archive + `1"}`, archive + `1"}`, "one", "not undone: archive"},
-		"failed archive": {"archives", "$D/app#a", archive + `1"}`, archive + `gone"}`, "edited", "undone: why\nput back: archive"},
-		"checkout":       {"git", "$D/app", checkout + `v1"}`, checkout + `main"}`, "one", "not undone: checkout $D/app (edits by hand are lost: page)"},
-		"same commit":    {"git", "$D/app", checkout + `v1"}`, checkout + `v1"}`, "one", "not undone: checkout"},
-		"failed fetch":   {"git", "$D/app", checkout + `v1"}`, checkout + `gone"}`, "edited", "undone: why\nput back: checkout"},
+		"archive": {
+			"archives", "$D/app#a", archive + `1"}`, archive + `2"}`, "one", "(edits by hand are lost: page (content))",
+		},
+		"same archive": {"archives", "$D/app#a", archive + `1"}`, archive + `1"}`, "one", "not undone: archive"},
+		"failed archive": {
+			"archives", "$D/app#a", archive + `1"}`, archive + `gone"}`, "edited", "undone: why\nput back: archive",
+		},
+		"checkout": {
+			"git", "$D/app", checkout + `v1"}`, checkout + `main"}`, "one",
+			"not undone: checkout $D/app (edits by hand are lost: page)",
+		},
+		"same commit": {"git", "$D/app", checkout + `v1"}`, checkout + `v1"}`, "one", "not undone: checkout"},
+		"failed fetch": {
+			"git", "$D/app", checkout + `v1"}`, checkout + `gone"}`, "edited", "undone: why\nput back: checkout",
+		},
 	} {
 		t.Run(name, func(t *testing.T) {
 			f := newFixture(t)

@@ -56,8 +56,8 @@ type entry struct {
 	Previous   json.RawMessage `json:",omitempty"` // the description before the change, if the resource matched it
 }
 
-// Trial is a change with risky steps. Call Before for each step that is going to change something, then End. It is not safe for
-// concurrent use.
+// Trial is a change with risky steps. Call Before for each step that is going to change something, then End. It is not
+// safe for concurrent use.
 type Trial struct {
 	Record
 	// Canceled reports whether the user has canceled the change. It may be nil.
@@ -91,8 +91,8 @@ func (m *Machine) Recover(ctx context.Context, id string) error {
 	})
 }
 
-// Open returns the trial with an id, which may have begun or ended before. It writes nothing. services are those that read the files of
-// the change.
+// Open returns the trial with an id, which may have begun or ended before. It writes nothing. services are those that
+// read the files of the change.
 func (m *Machine) Open(id, title string, services []string) *Trial {
 	r, err := ReadRecord(m.State)
 	if err != nil || r.ID != id {
@@ -134,8 +134,8 @@ func (r Record) Limit(s wire.Step) time.Duration {
 	return max(limit, minStep)
 }
 
-// Before durably records what a step is going to change. From the first risky step on, a deadline runs. previous is the description of
-// the resource before the change, or nil. Errors wrap ErrNotBegun.
+// Before durably records what a step is going to change. From the first risky step on, a deadline runs. previous is the
+// description of the resource before the change, or nil. Errors wrap ErrNotBegun.
 func (t *Trial) Before(ctx context.Context, num int, s wire.Step, previous json.RawMessage) error {
 	err := t.update(func() error {
 		name := t.m.path(fmt.Sprintf("%s/%06d", entriesDir, num))
@@ -206,7 +206,9 @@ func (t *Trial) arm(ctx context.Context, s wire.Step) error {
 			return errors.Join(err, os.Remove(t.m.path(reserveFile)))
 		}
 	}
-	if s.Risky != nil && !slices.ContainsFunc(t.Marks, func(mark wire.Risky) bool { return reflect.DeepEqual(mark, *s.Risky) }) {
+	if s.Risky != nil && !slices.ContainsFunc(t.Marks, func(mark wire.Risky) bool {
+		return reflect.DeepEqual(mark, *s.Risky)
+	}) {
 		t.Marks = append(t.Marks, *s.Risky)
 	}
 	if err := t.setDeadline(t.Limit(s)); err != nil || !first {
@@ -222,8 +224,9 @@ func (t *Trial) setDeadline(limit time.Duration) error {
 	return t.m.save(&t.Record)
 }
 
-// End keeps the change or undoes it; in the second case Report is set. failure says why the change is incomplete, or is "". reach tests
-// the bus, unless it is nil. If ctx ends before the decision, the trial stays pending. End may be repeated after an error.
+// End keeps the change or undoes it; in the second case Report is set. failure says why the change is incomplete, or is
+// "". reach tests the bus, unless it is nil. If ctx ends before the decision, the trial stays pending. End may be
+// repeated after an error.
 func (t *Trial) End(ctx context.Context, failure string, reach func(context.Context) error) error {
 	if t.PID == 0 || !t.Ended.IsZero() { // no step has changed anything, or it is over
 		return nil
@@ -318,7 +321,8 @@ func quote(argv []string) string {
 	return fmt.Sprintf("`%.200s`", strings.ReplaceAll(strings.Join(argv, " "), "\n", " "))
 }
 
-// run runs a program. Its error has the output, which is not shortened here: the orchestrator can mask only whole secrets.
+// run runs a program. Its error has the output, which is not shortened here: the orchestrator can mask only whole
+// secrets.
 func (m *Machine) run(ctx context.Context, argv []string) error {
 	args, _ := json.Marshal(map[string]any{"argv": argv}) // strings can be encoded
 	out, err := m.act(ctx, executables, argv[0], resource.Action{Verb: "run", Args: args})

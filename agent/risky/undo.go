@@ -62,7 +62,8 @@ func (m *Machine) undo(ctx context.Context, r *Record, reason string) error {
 	if !m.Standalone && (r.Resumed || r.PID != os.Getpid()) { // the agent is gone, or has read the new files
 		_ = os.WriteFile(m.path(restartFile), nil, 0o600) // end reports a full disk
 	}
-	// The lock is kept until the outcome is stored. Otherwise the change would be undone again, or be confirmed although it is gone.
+	// The lock is kept until the outcome is stored. Otherwise the change would be undone again, or be confirmed although
+	// it is gone.
 	err := m.end(r)
 	if err == nil || m.Standalone {
 		return err
@@ -103,7 +104,12 @@ func (u *undoing) load() error {
 	var steps []*wire.Step
 	add := func(e entry, action string) {
 		u.steps[phase{e.Num, action}] = len(steps)
-		steps = append(steps, &wire.Step{Collection: e.Collection, Resource: e.Resource, Verb: wire.VerbRelease, Action: action})
+		steps = append(steps, &wire.Step{
+			Collection: e.Collection,
+			Resource:   e.Resource,
+			Verb:       wire.VerbRelease,
+			Action:     action,
+		})
 	}
 	for _, late := range []bool{false, true} {
 		for _, e := range slices.Backward(u.entries) {
@@ -129,7 +135,8 @@ func (u *undoing) applied(collection, id string) json.RawMessage {
 	return nil
 }
 
-// holdsUndoProgram reports whether a step added the program of an undo command, or a directory above it. These are removed last.
+// holdsUndoProgram reports whether a step added the program of an undo command, or a directory above it. These are
+// removed last.
 func (u *undoing) holdsUndoProgram(e entry) bool {
 	return e.Added && filepath.IsAbs(e.Resource) && slices.ContainsFunc(u.r.Marks, func(mark wire.Risky) bool {
 		return len(mark.Undo) > 0 && strings.HasPrefix(mark.Undo[0]+"/", e.Resource+"/")
@@ -164,17 +171,21 @@ func (u *undoing) undoAll(ctx context.Context) {
 	}
 	for _, id := range u.r.Services { // the boot has started them with the new files
 		if u.r.Reason == rebootReason && !slices.ContainsFunc(u.entries, func(e entry) bool { return e.Resource == id }) {
-			u.try(ctx, entry{Num: -1, Collection: services, Resource: id, Action: resource.Action{Verb: "try-restart"}}, u.repeat)
+			u.try(ctx, entry{Num: -1, Collection: services, Resource: id, Action: resource.Action{Verb: "try-restart"}},
+				u.repeat)
 		}
 	}
 	for i, mark := range u.r.Marks {
-		if len(mark.Undo) == 0 || slices.ContainsFunc(u.r.Marks[:i], func(other wire.Risky) bool { return slices.Equal(other.Undo, mark.Undo) }) {
+		if len(mark.Undo) == 0 || slices.ContainsFunc(u.r.Marks[:i], func(other wire.Risky) bool {
+			return slices.Equal(other.Undo, mark.Undo)
+		}) {
 			continue
 		}
-		u.try(ctx, entry{Num: -1, Collection: executables, Resource: quote(mark.Undo)}, func(ctx context.Context, e entry) error {
-			u.ran = append(u.ran, "run "+e.Resource)
-			return u.run(ctx, mark.Undo)
-		})
+		u.try(ctx, entry{Num: -1, Collection: executables, Resource: quote(mark.Undo)},
+			func(ctx context.Context, e entry) error {
+				u.ran = append(u.ran, "run "+e.Resource)
+				return u.run(ctx, mark.Undo)
+			})
 	}
 	for _, e := range slices.Backward(u.entries) {
 		if u.holdsUndoProgram(e) {
@@ -183,7 +194,8 @@ func (u *undoing) undoAll(ctx context.Context) {
 	}
 }
 
-// try calls f with a time limit. An error or a panic goes into the report, and does not keep other steps from being undone.
+// try calls f with a time limit. An error or a panic goes into the report, and does not keep other steps from being
+// undone.
 func (u *undoing) try(ctx context.Context, e entry, f func(context.Context, entry) error) {
 	ctx, cancel := context.WithTimeout(ctx, u.r.Limit(wire.Step{Collection: e.Collection, Risky: &wire.Risky{}}))
 	defer cancel()
@@ -226,7 +238,8 @@ func (u *undoing) release(ctx context.Context, e entry, action string) (resource
 	return p, err
 }
 
-// restore puts a resource back. The previous description makes what a snapshot cannot, such as a package or a user that was removed.
+// restore puts a resource back. The previous description makes what a snapshot cannot, such as a package or a user that
+// was removed.
 func (u *undoing) restore(ctx context.Context, e entry) error {
 	p, err := u.release(ctx, e, "")
 	switch c := u.Collections.Get(e.Collection); {
@@ -293,7 +306,8 @@ func (u *undoing) repeat(ctx context.Context, e entry) error {
 	return err
 }
 
-// rerun runs a script again that made new files effective, so that it does the same for the old ones. An undo command takes its place.
+// rerun runs a script again that made new files effective, so that it does the same for the old ones. An undo command
+// takes its place.
 func (u *undoing) rerun(ctx context.Context, e entry) error {
 	if slices.ContainsFunc(u.r.Marks, func(mark wire.Risky) bool { return len(mark.Undo) > 0 }) {
 		return nil

@@ -29,8 +29,8 @@ var (
 
 var errRefused = errors.New("the request is not supported")
 
-// channel is an SSH channel that runs one program: a shell, a command or the SFTP server. Errors in writing to it are ignored, since they
-// mean that the client is gone.
+// channel is an SSH channel that runs one program: a shell, a command or the SFTP server. Errors in writing to it are
+// ignored, since they mean that the client is gone.
 type channel struct {
 	ssh.Channel
 	s        *server
@@ -109,7 +109,8 @@ func (c *channel) handle(r *ssh.Request) (*job, error) {
 
 func (c *channel) setLocale(payload []byte) error {
 	var v struct{ Name, Value string }
-	if ssh.Unmarshal(payload, &v) != nil || !localeName.MatchString(v.Name) || !plainValue.MatchString(v.Value) || len(c.locale) >= maxVariables {
+	if ssh.Unmarshal(payload, &v) != nil || !localeName.MatchString(v.Name) ||
+		!plainValue.MatchString(v.Value) || len(c.locale) >= maxVariables {
 		return errRefused
 	}
 	c.locale[v.Name] = v.Value
@@ -137,7 +138,8 @@ func (c *channel) openTerminal(payload []byte) (err error) {
 func (c *channel) resize(columns, rows uint32) error {
 	width := cmp.Or(uint16(columns), 80)
 	height := cmp.Or(uint16(rows), 24)
-	return errors.Join(c.s.conn.Send(wire.FrameResize, fmt.Appendf(nil, "%dx%d", width, height)), c.terminal.resize(width, height))
+	return errors.Join(c.s.conn.Send(wire.FrameResize, fmt.Appendf(nil, "%dx%d", width, height)),
+		c.terminal.resize(width, height))
 }
 
 // run runs a program. The client gets all output, then EOF, then the exit status.

@@ -17,7 +17,8 @@ import (
 
 const forwardTimeout = 10 * time.Second
 
-var errNotForwarded = errors.New("the machine forwards only to its loopback addresses and to those of session-forward in /etc/muster-agent/agent.yaml")
+var errNotForwarded = errors.New(
+	"the machine forwards only to its loopback addresses and to those of session-forward in /etc/muster-agent/agent.yaml")
 
 // forward serves a channel of ssh -L. Errors in writing to the client mean that it is gone.
 func (s *server) forward(c ssh.NewChannel) {
@@ -63,7 +64,8 @@ func (s *server) forward(c ssh.NewChannel) {
 	_ = target.CloseWrite()
 }
 
-// dial connects to the first allowed address of a host. It dials the address that it has checked, so a name cannot change in between.
+// dial connects to the first allowed address of a host. It dials the address that it has checked, so a name cannot
+// change in between.
 func (s *server) dial(host string, port uint16) (conn *net.TCPConn, err error) {
 	ctx, cancel := context.WithTimeout(s.ctx, forwardTimeout)
 	defer cancel()
@@ -84,7 +86,8 @@ func (s *server) dial(host string, port uint16) (conn *net.TCPConn, err error) {
 	return conn, err
 }
 
-// dialAs connects with a socket that belongs to an account. Firewalls and local services would otherwise take the client for root.
+// dialAs connects with a socket that belongs to an account. Firewalls and local services would otherwise take the
+// client for root.
 func dialAs(ctx context.Context, uid int, to netip.AddrPort) (conn *net.TCPConn, err error) {
 	var wg sync.WaitGroup
 	wg.Go(func() {

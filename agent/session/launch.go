@@ -29,7 +29,8 @@ import (
 // Command is the subcommand of the agent that calls Main.
 const Command = "session"
 
-// maxProcesses bounds what a stolen server can start. It is above the limit that nodes enforce, since a process outlives its session briefly.
+// maxProcesses bounds what a stolen server can start. It is above the limit that nodes enforce, since a process
+// outlives its session briefly.
 const maxProcesses = 32
 
 // ready is what the process prints once it has dialed. Anything else is the reason for its failure.
@@ -116,7 +117,8 @@ func (l *Launcher) config(ctx context.Context, p wire.SessionParams) (cfg config
 		return cfg, nil
 	}
 	if cfg.UID != os.Geteuid() {
-		return cfg, forbidden("this agent runs with --root or without privileges, so it has sessions only for its own account")
+		return cfg, forbidden(
+			"this agent runs with --root or without privileges, so it has sessions only for its own account")
 	}
 	cfg.Home = l.Root
 	if cfg.Home == "" {
@@ -128,7 +130,8 @@ func (l *Launcher) config(ctx context.Context, p wire.SessionParams) (cfg config
 // accountID returns the user id of an account. It asks id, which also knows the accounts of a directory service.
 func accountID(ctx context.Context, account string) (int, error) {
 	out, err := exec.CommandContext(ctx, program("id"), "-u", "--", account).Output()
-	if _, failed := errors.AsType[*exec.ExitError](err); (failed && ctx.Err() == nil) || account == "" || account[0] == '-' {
+	if _, failed := errors.AsType[*exec.ExitError](err); (failed && ctx.Err() == nil) ||
+		account == "" || account[0] == '-' {
 		return 0, &stream.Refusal{Code: wire.RefusedInvalid, Text: fmt.Sprintf("the machine has no account %.40q", account)}
 	} else if err != nil {
 		return 0, fmt.Errorf("look up the account: %w", err)
@@ -152,7 +155,8 @@ func readKeys(path string) (keys [][]byte, err error) {
 	if err != nil {
 		return nil, err
 	}
-	if info, err := os.Stat(path); err != nil || info.Mode()&0o022 != 0 || int(info.Sys().(*syscall.Stat_t).Uid) != os.Geteuid() {
+	if info, err := os.Stat(path); err != nil || info.Mode()&0o022 != 0 ||
+		int(info.Sys().(*syscall.Stat_t).Uid) != os.Geteuid() {
 		return nil, fmt.Errorf("other accounts can change %s: give it to the agent's account, with mode 0644", path)
 	}
 	for i, line := range bytes.Split(text, []byte("\n")) {
@@ -213,7 +217,8 @@ func (l *Launcher) spawn(ctx context.Context, input launch) (wait func(), err er
 	}
 }
 
-// proxyEnvironment returns the environment of the process. The variables with which systemd addresses the agent are left out.
+// proxyEnvironment returns the environment of the process. The variables with which systemd addresses the agent are
+// left out.
 func proxyEnvironment() []string {
 	env := []string{"PATH=" + sys.SearchPath}
 	for _, variable := range os.Environ() {
@@ -224,7 +229,8 @@ func proxyEnvironment() []string {
 	return env
 }
 
-// Main is the process of a session. It reads what the Launcher sends, reports on out whether it has dialed, and serves until the end.
+// Main is the process of a session. It reads what the Launcher sends, reports on out whether it has dialed, and serves
+// until the end.
 func Main(ctx context.Context, in io.Reader, out io.WriteCloser) error {
 	var input launch
 	if err := json.NewDecoder(in).Decode(&input); err != nil {

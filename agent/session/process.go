@@ -22,7 +22,8 @@ import (
 // hangupGrace is how long a program has to end after each signal.
 const hangupGrace = 2 * time.Second
 
-// command returns the process for a command line, or for a shell if it is "". runuser or su open a session of PAM for the account.
+// command returns the process for a command line, or for a shell if it is "". runuser or su open a session of PAM for
+// the account.
 func (c *channel) command(line string) *exec.Cmd {
 	cfg := c.s.cfg
 	env := []string{"PATH=" + sys.SearchPath}
@@ -59,8 +60,8 @@ func (c *channel) command(line string) *exec.Cmd {
 	return cmd
 }
 
-// wait returns the exit status of a started program, as a shell reports it. When ctx ends, it hangs up. If the program ignores that,
-// it is killed with its jobs.
+// wait returns the exit status of a started program, as a shell reports it. When ctx ends, it hangs up. If the program
+// ignores that, it is killed with its jobs.
 func wait(ctx context.Context, cmd *exec.Cmd) int {
 	ended := make(chan struct{})
 	go func() {
@@ -89,8 +90,8 @@ func wait(ctx context.Context, cmd *exec.Cmd) int {
 	return cmd.ProcessState.ExitCode()
 }
 
-// signalSession signals the processes of a leader's session: the kernel sends SIGHUP only to the leader, and runuser does not pass it on.
-// SIGKILL spares the leader.
+// signalSession signals the processes of a leader's session: the kernel sends SIGHUP only to the leader, and runuser
+// does not pass it on. SIGKILL spares the leader.
 func signalSession(leader int, signals ...unix.Signal) {
 	entries, _ := os.ReadDir("/proc") // without it, wait ends the leader
 	for _, e := range entries {

@@ -115,7 +115,8 @@ func (s *server) onFrame(kind wire.FrameKind, _ []byte) error {
 	return nil
 }
 
-// record adds an event to the recording, and waits until the node has written it. Do nothing of what it says after an error.
+// record adds an event to the recording, and waits until the node has written it. Do nothing of what it says after an
+// error.
 func (s *server) record(format string, args ...any) error {
 	s.events.Lock()
 	defer s.events.Unlock()
@@ -159,13 +160,16 @@ func (s *server) login() (<-chan ssh.NewChannel, error) {
 
 func (s *server) checkAccount(c ssh.ConnMetadata) error {
 	if c.User() != s.cfg.Account {
-		return &ssh.BannerError{Err: errors.New("another account"), Message: "This session is for the account " + s.cfg.Account + ".\r\n"}
+		return &ssh.BannerError{
+			Err:     errors.New("another account"),
+			Message: "This session is for the account " + s.cfg.Account + ".\r\n",
+		}
 	}
 	return nil
 }
 
-// checkKey accepts a key of the machine's list. A client may also ask about keys that it does not have, so nothing is kept here: the
-// library returns the permissions of the key that signed.
+// checkKey accepts a key of the machine's list. A client may also ask about keys that it does not have, so nothing is
+// kept here: the library returns the permissions of the key that signed.
 func (s *server) checkKey(c ssh.ConnMetadata, key ssh.PublicKey) (*ssh.Permissions, error) {
 	if !slices.ContainsFunc(s.cfg.Keys, func(known []byte) bool { return bytes.Equal(known, key.Marshal()) }) {
 		return nil, errors.New("the key is not in session-keys")
@@ -180,7 +184,8 @@ func (s *server) serveChannel(c ssh.NewChannel) {
 	case "direct-tcpip":
 		s.forward(c)
 	default:
-		_ = c.Reject(ssh.Prohibited, "only programs and local forwarding of TCP are supported") // the connection may have ended
+		// The connection may have ended.
+		_ = c.Reject(ssh.Prohibited, "only programs and local forwarding of TCP are supported")
 	}
 }
 

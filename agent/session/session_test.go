@@ -61,7 +61,11 @@ type rig struct {
 
 func start(t *testing.T, change ...func(*config)) *rig {
 	t.Parallel()
-	r := &rig{t: t, served: make(chan struct{}), cfg: config{Account: "ann", UID: os.Geteuid(), Home: t.TempDir(), HostKey: newKey(), Idle: time.Hour}}
+	r := &rig{
+		t:      t,
+		served: make(chan struct{}),
+		cfg:    config{Account: "ann", UID: os.Geteuid(), Home: t.TempDir(), HostKey: newKey(), Idle: time.Hour},
+	}
 	for _, f := range change {
 		f(&r.cfg)
 	}
@@ -87,7 +91,11 @@ func start(t *testing.T, change ...func(*config)) *rig {
 
 func (r *rig) login(account string, auth ...ssh.AuthMethod) (*ssh.Client, error) {
 	key := must(ssh.NewPublicKey(r.cfg.HostKey.Public()))
-	conn, channels, requests, err := ssh.NewClientConn(r.node, "", &ssh.ClientConfig{User: account, Auth: auth, HostKeyCallback: ssh.FixedHostKey(key)})
+	conn, channels, requests, err := ssh.NewClientConn(r.node, "", &ssh.ClientConfig{
+		User:            account,
+		Auth:            auth,
+		HostKeyCallback: ssh.FixedHostKey(key),
+	})
 	if err != nil {
 		return nil, err
 	}
@@ -102,7 +110,8 @@ func (r *rig) recorded() string {
 
 func (r *rig) until(what string, ok func() bool) {
 	r.t.Helper()
-	if err := poll.Wait(r.t.Context(), what, 2*time.Minute, func(context.Context) (bool, error) { return ok(), nil }); err != nil {
+	if err := poll.Wait(r.t.Context(), what, 2*time.Minute,
+		func(context.Context) (bool, error) { return ok(), nil }); err != nil {
 		r.t.Fatalf("%v; recorded: %q", err, r.recorded())
 	}
 }
@@ -149,7 +158,8 @@ func TestTerminalHasSizeModesAndLocale(t *testing.T) {
 	_, _ = s.SendRequest("keepalive", true, nil) // requests are handled in order
 	_, _ = io.WriteString(in, "a password\n")
 	r.waitRecorded("40 120")
-	if got := r.recorded(); !strings.HasPrefix(got, "<r>100x30<m>exec: echo") || !strings.Contains(got, "<r>120x40") || strings.Contains(got, "password") {
+	if got := r.recorded(); !strings.HasPrefix(got, "<r>100x30<m>exec: echo") ||
+		!strings.Contains(got, "<r>120x40") || strings.Contains(got, "password") {
 		t.Errorf("recorded %q", got)
 	}
 }
@@ -228,7 +238,9 @@ func TestOnlyListedKeyThatSignsLogsIn(t *testing.T) {
 		keys    []ssh.Signer
 		ok      bool
 	}{
-		"no key": {"ann", nil, false}, "another key": {"ann", []ssh.Signer{other}, false}, "another account": {"root", []ssh.Signer{listed}, false},
+		"no key":                            {"ann", nil, false},
+		"another key":                       {"ann", []ssh.Signer{other}, false},
+		"another account":                   {"root", []ssh.Signer{listed}, false},
 		"listed key offered, another signs": {"ann", []ssh.Signer{impostor{other, listed.PublicKey()}, other}, false},
 		"listed key":                        {"ann", []ssh.Signer{other, listed}, true},
 	} {
@@ -264,7 +276,10 @@ func TestForwardingReachesOnlyAllowedAddresses(t *testing.T) {
 	}
 	r.waitRecorded("forward: localhost:" + port)
 	for host, want := range map[string]ssh.RejectionReason{
-		"0.0.0.0": ssh.Prohibited, "192.0.2.1": ssh.Prohibited, "[::ffff:192.0.2.1]": ssh.Prohibited, "224.0.0.1": ssh.ConnectionFailed, // TCP has no multicast
+		"0.0.0.0":            ssh.Prohibited,
+		"192.0.2.1":          ssh.Prohibited,
+		"[::ffff:192.0.2.1]": ssh.Prohibited,
+		"224.0.0.1":          ssh.ConnectionFailed, // TCP has no multicast
 	} {
 		_, err := client.Dial("tcp", host+":"+port)
 		if e, _ := errors.AsType[*ssh.OpenChannelError](err); e == nil || e.Reason != want {
@@ -282,7 +297,8 @@ func TestSFTPRecordsPathsButNoContent(t *testing.T) {
 	files := must(sftp.NewClient(must(r.login("ann"))))
 	f := must(files.Create("a"))
 	must(f.Write([]byte("content")))
-	if err := errors.Join(f.Close(), files.PosixRename("a", "b"), files.Symlink("b", "c"), must(files.Open("c")).Close(), files.Remove("b")); err != nil {
+	if err := errors.Join(f.Close(), files.PosixRename("a", "b"), files.Symlink("b", "c"),
+		must(files.Open("c")).Close(), files.Remove("b")); err != nil {
 		t.Fatal(err)
 	}
 	const want = "<m>sftp<m>sftp: write a<m>sftp: posix-rename a b<m>sftp: link c to b<m>sftp: read c<m>sftp: delete b"

@@ -14,8 +14,8 @@ import (
 // SFTPArgument follows Command in the arguments of the process that calls ServeSFTP.
 const SFTPArgument = "sftp"
 
-// The SFTP server is the agent's program, run by the account's shell. It inherits the program as a descriptor, since an upgrade may replace
-// the file and the account may not reach it.
+// The SFTP server is the agent's program, run by the account's shell. It inherits the program as a descriptor, since an
+// upgrade may replace the file and the account may not reach it.
 const (
 	sftpCommand = "exec /proc/self/fd/3 " + Command + " " + SFTPArgument
 	sftpInput   = 4
@@ -47,7 +47,8 @@ func ServeSFTP() error {
 // maxSFTPPacket is the largest packet that the server takes, in bytes.
 const maxSFTPPacket = 256 << 10
 
-// copySFTP copies the packets of a client, and records those with paths first. This is done outside of the server, which the account controls.
+// copySFTP copies the packets of a client, and records those with paths first. This is done outside of the server,
+// which the account controls.
 func copySFTP(to io.Writer, from io.Reader, record func(format string, args ...any) error) error {
 	packet := make([]byte, 4)
 	for {
@@ -73,7 +74,8 @@ func copySFTP(to io.Writer, from io.Reader, record func(format string, args ...a
 	}
 }
 
-// sftpEvent describes a request that reads or changes a path; "" for others. A request begins with its type and an id of 4 bytes.
+// sftpEvent describes a request that reads or changes a path; "" for others. A request begins with its type and an id
+// of 4 bytes.
 func sftpEvent(packet []byte) string {
 	if len(packet) < 5 {
 		return ""

@@ -91,13 +91,26 @@ func setModes(fd int, modes []byte) error {
 		return err
 	}
 	t.Iflag |= unix.IUTF8
-	characters := map[byte]int{ssh.VINTR: unix.VINTR, ssh.VQUIT: unix.VQUIT, ssh.VERASE: unix.VERASE, ssh.VKILL: unix.VKILL, ssh.VEOF: unix.VEOF, ssh.VSUSP: unix.VSUSP}
+	characters := map[byte]int{
+		ssh.VINTR:  unix.VINTR,
+		ssh.VQUIT:  unix.VQUIT,
+		ssh.VERASE: unix.VERASE,
+		ssh.VKILL:  unix.VKILL,
+		ssh.VEOF:   unix.VEOF,
+		ssh.VSUSP:  unix.VSUSP,
+	}
 	flags := map[byte]struct {
 		in  *uint32
 		bit uint32
 	}{
-		ssh.ICRNL: {&t.Iflag, unix.ICRNL}, ssh.IXON: {&t.Iflag, unix.IXON}, ssh.IUTF8: {&t.Iflag, unix.IUTF8}, ssh.ISIG: {&t.Lflag, unix.ISIG},
-		ssh.ICANON: {&t.Lflag, unix.ICANON}, ssh.ECHO: {&t.Lflag, unix.ECHO}, ssh.OPOST: {&t.Oflag, unix.OPOST}, ssh.ONLCR: {&t.Oflag, unix.ONLCR},
+		ssh.ICRNL:  {&t.Iflag, unix.ICRNL},
+		ssh.IXON:   {&t.Iflag, unix.IXON},
+		ssh.IUTF8:  {&t.Iflag, unix.IUTF8},
+		ssh.ISIG:   {&t.Lflag, unix.ISIG},
+		ssh.ICANON: {&t.Lflag, unix.ICANON},
+		ssh.ECHO:   {&t.Lflag, unix.ECHO},
+		ssh.OPOST:  {&t.Oflag, unix.OPOST},
+		ssh.ONLCR:  {&t.Oflag, unix.ONLCR},
 	}
 	for ; len(modes) >= 5 && modes[0] != 0; modes = modes[5:] {
 		value := binary.BigEndian.Uint32(modes[1:])

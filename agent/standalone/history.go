@@ -21,7 +21,8 @@ import (
 
 const historyFile = "history.json"
 
-// history is what earlier runs of an application did. It decides which handlers are due. It contains no values, only their digests.
+// history is what earlier runs of an application did. It decides which handlers are due. It contains no values, only
+// their digests.
 type history struct {
 	Seed        string            `json:"seed"`                  // key of the digests, and of the salts of passwords
 	Installed   bool              `json:"installed,omitempty"`   // a run has succeeded

@@ -76,14 +76,16 @@ func findDocument(path string) (string, error) {
 	// The folder of an organization has a definition, too.
 	apps, _ := fs.Glob(os.DirFS(path), "applications/*/"+archive.Definition) // the pattern is valid
 	if len(apps) > 1 {
-		return "", fmt.Errorf("%s has %d applications: name one, such as %s", path, len(apps), filepath.Join(path, filepath.Dir(apps[0])))
+		return "", fmt.Errorf("%s has %d applications: name one, such as %s",
+			path, len(apps), filepath.Join(path, filepath.Dir(apps[0])))
 	}
 	for _, name := range append(apps, archive.Definition, "application.yaml", "definition.yaml", "definition.yml") {
 		if _, err := os.Stat(filepath.Join(path, name)); !errors.Is(err, fs.ErrNotExist) {
 			return filepath.Join(path, name), nil
 		}
 	}
-	return "", fmt.Errorf("%s has no %s: name the export folder of an application, or its JSON or YAML file", path, archive.Definition)
+	return "", fmt.Errorf("%s has no %s: name the export folder of an application, or its JSON or YAML file",
+		path, archive.Definition)
 }
 
 // readInput reads a file, or stdin for "-".
@@ -121,7 +123,8 @@ func parseApplication(text []byte) (doc model.Application, err error) {
 	}
 	for _, u := range doc.Users {
 		if u.Password == archive.Mask {
-			return doc, fmt.Errorf("the export has masked the password of user %q: write its hash there, or remove the field", u.Name)
+			return doc, fmt.Errorf("the export has masked the password of user %q: write its hash there, or remove the field",
+				u.Name)
 		}
 	}
 	for _, r := range doc.Repositories {
@@ -184,7 +187,8 @@ func (d *description) loadTree(dir string, t *model.Tree) error {
 	name := archive.FileName(t.Name, "")
 	tree, err := filetree.Read(os.DirFS(dir), name)
 	if errors.Is(err, fs.ErrNotExist) {
-		d.warnings = append(d.warnings, fmt.Sprintf("%s is described as empty, since %s does not exist", t.Path, filepath.Join(dir, name)))
+		d.warnings = append(d.warnings,
+			fmt.Sprintf("%s is described as empty, since %s does not exist", t.Path, filepath.Join(dir, name)))
 		tree = &filetree.Tree{}
 	} else if err != nil {
 		return fmt.Errorf("%s: %w", filepath.Join(dir, name), err)
@@ -212,17 +216,23 @@ func (d *description) addFacts(read func() (map[string]any, error)) error {
 	if err != nil {
 		return fmt.Errorf("read the facts: %w", err)
 	}
-	d.rows.Add(&model.FactsRow{OrgID: d.app.OrgID, HostID: d.context.HostID, Digest: d.rows.AddContent(model.ToJSON(facts))})
+	d.rows.Add(&model.FactsRow{
+		OrgID:  d.app.OrgID,
+		HostID: d.context.HostID,
+		Digest: d.rows.AddContent(model.ToJSON(facts)),
+	})
 	return nil
 }
 
-// expanded returns the application as this machine has it. While the settings stay the same, the planner gets the same value.
+// expanded returns the application as this machine has it. While the settings stay the same, the planner gets the same
+// value.
 func (d *description) expanded() *model.ApplicationRow {
 	app, _ := plan.ApplicationOn(d.rows, d.context) // load has added it
 	return app
 }
 
-// dropDeclaredOwners removes owners and groups that the application itself creates, which it cannot do below another root.
+// dropDeclaredOwners removes owners and groups that the application itself creates, which it cannot do below another
+// root.
 func (d *description) dropDeclaredOwners() {
 	doc := &d.expanded().Document
 	declared := map[string]bool{}

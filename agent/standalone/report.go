@@ -28,7 +28,8 @@ func (r *run) describe(ctx context.Context, s wire.Step, d resource.Diff) findin
 	}
 	row := &model.ComplianceRow{Expected: model.ToJSON(d.Expected), Observed: model.ToJSON(d.Observed)}
 	f := finding{sentence: strings.Join(plan.Differences(row), ", ")}
-	if missing := d.Observed["present"] == false; r.Diff && s.Collection == model.TypeFiles && (missing || d.Observed["content"] != nil) {
+	if missing := d.Observed["present"] == false; r.Diff && s.Collection == model.TypeFiles &&
+		(missing || d.Observed["content"] != nil) {
 		f.diff = r.diff(ctx, s, missing)
 	}
 	return f
@@ -70,7 +71,8 @@ func (r *run) print(outcome string, s wire.Step, text string) {
 	if name != s.Collection && (!strings.HasPrefix(name, "/") || model.IsEntryType(s.Collection)) {
 		name = collection.Noun(s.Collection) + " " + name
 	}
-	if kind, rest, ok := strings.Cut(text, " "+s.Resource+": "); ok && !strings.Contains(kind, " ") { // an error names its resource
+	// An error names its resource.
+	if kind, rest, ok := strings.Cut(text, " "+s.Resource+": "); ok && !strings.Contains(kind, " ") {
 		text = rest
 	}
 	r.printText(outcome + " " + name + ": " + text)
@@ -111,5 +113,6 @@ func (r *run) printSummary() {
 	if r.DryRun {
 		changed = "would change"
 	}
-	fmt.Fprintf(r.Stdout, "%s: %d %s, %d unchanged, %d failed, %d skipped\n", r.app.Name, s.Changed, changed, s.Unchanged, s.Failed, s.Skipped)
+	fmt.Fprintf(r.Stdout, "%s: %d %s, %d unchanged, %d failed, %d skipped\n",
+		r.app.Name, s.Changed, changed, s.Unchanged, s.Failed, s.Skipped)
 }

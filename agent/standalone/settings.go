@@ -48,7 +48,8 @@ func (d *description) addSettings(settings []Setting, stdin io.Reader) error {
 		} else if d.app.Document.IsTemplate() && len(model.TemplatesIn(value)) > 0 {
 			continue // the expansion checks what it gives
 		} else if model.ParseSecrecy(p.Schema) != nil && bytes.Contains(value, []byte(`"`+archive.Mask+`"`)) {
-			return fmt.Errorf("the export has masked the default of parameter %q: give a value with --secret %s=FILE", p.Name, p.Key)
+			return fmt.Errorf("the export has masked the default of parameter %q: give a value with --secret %s=FILE",
+				p.Name, p.Key)
 		}
 		s, err := jsonschema.Compile(p.Schema)
 		if err != nil {
@@ -70,7 +71,8 @@ func (d *description) settingRow(s Setting, stdin io.Reader) (*model.SettingRow,
 		for _, p := range d.app.Document.Parameters {
 			keys = append(keys, p.Key)
 		}
-		return nil, fmt.Errorf("the application does not use it; its parameters are: %s", cmp.Or(strings.Join(keys, ", "), "none"))
+		return nil, fmt.Errorf("the application does not use it; its parameters are: %s",
+			cmp.Or(strings.Join(keys, ", "), "none"))
 	}
 	row := &model.SettingRow{Owner: lookup.OwnerOf(d.context), Name: s.Key}
 	if s.Secret != "" {
@@ -90,16 +92,20 @@ func (d *description) settingRow(s Setting, stdin io.Reader) (*model.SettingRow,
 			row.Value = model.ToJSON(s.Value)
 		}
 		if s.Secret == "" && model.ParseSecrecy(p.SettingSchema()) != nil {
-			d.warnings = append(d.warnings, fmt.Sprintf("other users can read arguments: give the secret with --secret %s=FILE", s.Key))
+			d.warnings = append(d.warnings,
+				fmt.Sprintf("other users can read arguments: give the secret with --secret %s=FILE", s.Key))
 		}
 	}
 	return row, nil
 }
 
-// mentions reports whether a key appears in a parameter, a handler, a file or an entry. Any other key is probably misspelled.
+// mentions reports whether a key appears in a parameter, a handler, a file or an entry. Any other key is probably
+// misspelled.
 func (d *description) mentions(key string) bool {
 	doc := &d.app.Document
-	if doc.Parameter(key) != nil || slices.ContainsFunc(doc.Handlers, func(h model.Handler) bool { return h.Triggers(key) }) {
+	if doc.Parameter(key) != nil || slices.ContainsFunc(doc.Handlers, func(h model.Handler) bool {
+		return h.Triggers(key)
+	}) {
 		return true
 	}
 	for _, f := range d.app.Files {
@@ -136,7 +142,12 @@ func (r *run) addGenerated() error {
 			values[p.Key] = model.GenerateSecret(p.Generate)
 			r.generated = model.ToJSON(values)
 		}
-		r.rows.Add(&model.SettingRow{Owner: lookup.OwnerOf(r.context), Name: p.Key, Value: values[p.Key], Schema: model.SecretSchema(nil)})
+		r.rows.Add(&model.SettingRow{
+			Owner:  lookup.OwnerOf(r.context),
+			Name:   p.Key,
+			Value:  values[p.Key],
+			Schema: model.SecretSchema(nil),
+		})
 	}
 	return nil
 }

@@ -1,5 +1,5 @@
-// Package standalone applies an application to this machine without an orchestrator. It plans with package plan and executes with package
-// agent, so an application does the same here as on an enrolled host. See DESIGN.md.
+// Package standalone applies an application to this machine without an orchestrator. It plans with package plan and
+// executes with package agent, so an application does the same here as on an enrolled host. See DESIGN.md.
 package standalone
 
 import (
@@ -46,7 +46,8 @@ type Options struct {
 	Stdout, Stderr io.Writer
 }
 
-// Summary counts the steps of a run by their outcomes. In a dry run, Changed would change something, and Failed would fail or cannot be checked.
+// Summary counts the steps of a run by their outcomes. In a dry run, Changed would change something, and Failed would
+// fail or cannot be checked.
 type Summary struct{ Changed, Unchanged, Failed, Skipped int }
 
 // run is the state of Apply.
@@ -65,8 +66,9 @@ type run struct {
 	summary     Summary
 }
 
-// Apply makes the machine as an application describes it, and prints what it does. Invalid input is an error and changes nothing. A step
-// that fails is no error: the summary counts it, and the later steps are skipped. When ctx ends, Apply finishes the running step.
+// Apply makes the machine as an application describes it, and prints what it does. Invalid input is an error and
+// changes nothing. A step that fails is no error: the summary counts it, and the later steps are skipped. When ctx
+// ends, Apply finishes the running step.
 func Apply(ctx context.Context, o Options) (_ Summary, err error) {
 	r := &run{Options: o, contents: map[string][]byte{}, collections: resource.Set{}}
 	if r.description, err = load(o.Path, o.Stdin); err != nil {
@@ -119,7 +121,8 @@ func Apply(ctx context.Context, o Options) (_ Summary, err error) {
 	return r.summary, err
 }
 
-// lockState creates the directory of an application, and excludes other runs of all applications until unlock is called.
+// lockState creates the directory of an application, and excludes other runs of all applications until unlock is
+// called.
 func lockState(dir string) (unlock func(), err error) {
 	// Below another root, the directories above the state may be resources or lie above some.
 	err = errors.Join(os.MkdirAll(filepath.Join(dir, "../../.."), 0o755), os.MkdirAll(dir, 0o700))
@@ -135,7 +138,8 @@ func lockState(dir string) (unlock func(), err error) {
 		return nil, fmt.Errorf("another muster-agent apply is using %s; wait until it ends: %w", lock.Name(), err)
 	}
 	return func() {
-		_ = syscall.Flock(int(lock.Fd()), syscall.LOCK_UN) // a forked child keeps the lock of a closed file until it executes its program
+		// A forked child keeps the lock of a closed file until it executes its program.
+		_ = syscall.Flock(int(lock.Fd()), syscall.LOCK_UN)
 		_ = lock.Close()
 	}, nil
 }
@@ -150,7 +154,14 @@ func (r *run) content(digest string) ([]byte, error) {
 
 // execute ends an interrupted run, and then plans and runs the steps.
 func (r *run) execute(ctx context.Context, all []resource.Collection) (err error) {
-	r.executor, err = agent.OpenLocal(agent.LocalOptions{Log: r.Log, Dir: r.dir, Enrolled: r.State, Collections: all, StepTimeout: r.StepTimeout, Guard: r.Guard})
+	r.executor, err = agent.OpenLocal(agent.LocalOptions{
+		Log:         r.Log,
+		Dir:         r.dir,
+		Enrolled:    r.State,
+		Collections: all,
+		StepTimeout: r.StepTimeout,
+		Guard:       r.Guard,
+	})
 	if err != nil {
 		return err
 	}
@@ -162,7 +173,8 @@ func (r *run) execute(ctx context.Context, all []resource.Collection) (err error
 	err = r.executor.Recover(ctx, func(s wire.Step, result wire.StepResult) error {
 		if s.Verb == wire.VerbAct && result.Status == wire.StatusInterrupted {
 			r.summary.Failed++
-			r.print("failed", s, "interrupted: the last run died while this ran; check the machine, since the next apply runs it again")
+			r.print("failed", s,
+				"interrupted: the last run died while this ran; check the machine, since the next apply runs it again")
 		}
 		return r.noteAction(s, result)
 	})
@@ -204,7 +216,8 @@ func (r *run) execute(ctx context.Context, all []resource.Collection) (err error
 	return r.saveHistory()
 }
 
-// noteUndone prints the report of a risky change that was undone, and makes its handlers due again. It does nothing without a report.
+// noteUndone prints the report of a risky change that was undone, and makes its handlers due again. It does nothing
+// without a report.
 func (r *run) noteUndone(change, report string) error {
 	if report == "" {
 		return nil
@@ -240,12 +253,15 @@ func (r *run) plan(ctx context.Context) error {
 	if err != nil {
 		return err
 	}
-	draft := plan.Converge(r.rows, r.context, r.history.attempt(&r.expanded().Document, plan.Computed(r.rows, r.context, settings)))
+	draft := plan.Converge(r.rows, r.context,
+		r.history.attempt(&r.expanded().Document, plan.Computed(r.rows, r.context, settings)))
 	r.steps = make([]wire.Step, 0, len(draft.Tasks))
 	timed := map[string]string{}
 	for i, t := range draft.Tasks {
 		if t.Fail != "" {
-			return fmt.Errorf("%s\nNothing was changed. If a setting is missing, give it with --set KEY=VALUE or --secret KEY=FILE", r.mask(t.Fail))
+			return fmt.Errorf(
+				"%s\nNothing was changed. If a setting is missing, give it with --set KEY=VALUE or --secret KEY=FILE",
+				r.mask(t.Fail))
 		}
 		if t.Secret {
 			r.secret = append(r.secret, t.Resource)
@@ -256,9 +272,18 @@ func (r *run) plan(ctx context.Context) error {
 		}
 		r.contents[t.Content] = content
 		s := wire.Step{
-			Collection: t.Collection, Resource: t.Resource, Verb: wire.Verb(t.Verb), Want: t.Want, Content: t.Content,
-			Action: t.Action, Args: t.Args, Restart: t.Restart, Origin: wire.Origin(t.Origin),
-			Notifies: t.Notifies, Handles: t.Handles, IfNotified: t.IfNotified,
+			Collection: t.Collection,
+			Resource:   t.Resource,
+			Verb:       wire.Verb(t.Verb),
+			Want:       t.Want,
+			Content:    t.Content,
+			Action:     t.Action,
+			Args:       t.Args,
+			Restart:    t.Restart,
+			Origin:     wire.Origin(t.Origin),
+			Notifies:   t.Notifies,
+			Handles:    t.Handles,
+			IfNotified: t.IfNotified,
 		}
 		if t.Risky != nil {
 			s.Risky = &wire.Risky{Timeout: t.Risky.Timeout, Check: t.Risky.Check, Undo: t.Risky.Undo}

@@ -33,7 +33,8 @@ func (r *run) runSteps(ctx context.Context) error {
 	changedCollections := map[string]bool{}
 	next := 0 // first step that may have something to do
 	for i, s := range r.steps {
-		restart := len(s.Restart) > 0 && (due[journal.Key(s.Collection, s.Resource)] || slices.ContainsFunc(s.Restart, func(n int) bool { return changed[n] }))
+		restart := len(s.Restart) > 0 && (due[journal.Key(s.Collection, s.Resource)] ||
+			slices.ContainsFunc(s.Restart, func(n int) bool { return changed[n] }))
 		skipping := !r.DryRun && r.summary.Failed > 0
 		var f finding
 		if !skipping && i > next {
@@ -51,7 +52,8 @@ func (r *run) runSteps(ctx context.Context) error {
 			r.summary.Skipped++
 			r.print("skipped", s, skipReason(f.err))
 			r.pass()
-		case !r.DryRun && (skipping || restart || f.sentence != "" || f.err != nil): // the executor keeps account of pending restarts
+		case !r.DryRun && (skipping || restart || f.sentence != "" || f.err != nil):
+			// The executor keeps account of pending restarts.
 			if changed[i], err = r.runStep(ctx, s, f); err != nil {
 				return err
 			}
@@ -78,7 +80,8 @@ func (r *run) runSteps(ctx context.Context) error {
 	return nil
 }
 
-// errNotChecked stands for the result of a command's check in a dry run, which should run nothing that the application brings.
+// errNotChecked stands for the result of a command's check in a dry run, which should run nothing that the application
+// brings.
 var errNotChecked = errors.New("not checked: add --run-checks to run its check")
 
 func skipReason(err error) string {
@@ -107,10 +110,12 @@ func (r *run) countUnchangedFiles(ctx context.Context, steps []wire.Step) int {
 	})
 }
 
-// mayBeProvided reports whether changes in these collections may bring what a step lacks, such as the owner of a file or the unit of a service.
+// mayBeProvided reports whether changes in these collections may bring what a step lacks, such as the owner of a file
+// or the unit of a service.
 func mayBeProvided(s wire.Step, changed map[string]bool) bool {
 	return (len(changed) > 0 && model.IsEntryType(s.Collection)) ||
-		changed[model.TypeGroups] || changed[model.TypeUsers] || changed[model.TypeRepositories] || changed[model.TypePackages] ||
+		changed[model.TypeGroups] || changed[model.TypeUsers] ||
+		changed[model.TypeRepositories] || changed[model.TypePackages] ||
 		(s.Collection == model.TypeServices && changed[model.TypeFiles])
 }
 

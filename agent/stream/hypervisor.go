@@ -44,7 +44,8 @@ func (h *Hypervisor) Set(uri string) error {
 	if socket != "" {
 		known = append(known, "qemu/session")
 	}
-	if !slices.Contains(known, driver+u.Path) || u.Host != "" || u.User != nil || len(query) > 0 || (socket != "" && !path.IsAbs(socket)) {
+	if !slices.Contains(known, driver+u.Path) || u.Host != "" || u.User != nil ||
+		len(query) > 0 || (socket != "" && !path.IsAbs(socket)) {
 		return invalid
 	}
 	h.uri = uri
@@ -58,10 +59,14 @@ func (h *Hypervisor) Set(uri string) error {
 // Serve is the Handler of wire.PurposeLibvirt.
 func (h *Hypervisor) Serve(ctx context.Context, call Call) error {
 	if h.uri == "" {
-		return &Refusal{wire.RefusedForbidden, "the machine offers no hypervisor: see hypervisor in /etc/muster-agent/agent.yaml"}
+		return &Refusal{
+			wire.RefusedForbidden,
+			"the machine offers no hypervisor: see hypervisor in /etc/muster-agent/agent.yaml",
+		}
 	}
 	var params wire.LibvirtParams
-	if err := json.Unmarshal(call.Request.Params, &params); err != nil || (params.VNCPort != 0 && params.VNCPort < firstVNCPort) {
+	if err := json.Unmarshal(call.Request.Params, &params); err != nil ||
+		(params.VNCPort != 0 && params.VNCPort < firstVNCPort) {
 		return &Refusal{wire.RefusedInvalid, "the stream is neither for libvirt nor for VNC"}
 	}
 	local, err := h.connect(ctx, params.VNCPort)

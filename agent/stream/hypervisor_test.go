@@ -18,7 +18,10 @@ func TestHypervisorRefusesWhatItsURIDoesNotOffer(t *testing.T) {
 	if r, ok := errors.AsType[*stream.Refusal](serve(`{}`)); !ok || r.Code != wire.RefusedForbidden {
 		t.Errorf("without a hypervisor: %v", r)
 	}
-	for _, uri := range []string{"", "true", "qemu+ssh://host/system", "qemu://host/system", "qemu:///session", "xen:///system", "qemu:///system?socket=here", "qemu:///system?x=1"} {
+	for _, uri := range []string{
+		"", "true", "qemu+ssh://host/system", "qemu://host/system", "qemu:///session", "xen:///system",
+		"qemu:///system?socket=here", "qemu:///system?x=1",
+	} {
 		if h.Set(uri) == nil {
 			t.Errorf("%q is accepted", uri)
 		}
@@ -26,7 +29,11 @@ func TestHypervisorRefusesWhatItsURIDoesNotOffer(t *testing.T) {
 	if err := h.Set("qemu:///system?socket=" + t.TempDir() + "/none"); err != nil {
 		t.Fatal(err)
 	}
-	for params, want := range map[string]string{`{}`: "check that libvirtd runs", `{"vncPort": 22}`: "neither", `[`: "neither"} {
+	for params, want := range map[string]string{
+		`{}`:              "check that libvirtd runs",
+		`{"vncPort": 22}`: "neither",
+		`[`:               "neither",
+	} {
 		if err := serve(params); err == nil || !strings.Contains(err.Error(), want) {
 			t.Errorf("%s: %v", params, err)
 		}

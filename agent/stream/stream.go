@@ -1,5 +1,5 @@
-// Package stream is the agent's end of a stream: a second outbound connection, for bytes that would delay orders on the bus. See
-// dispatch/stream/DESIGN.md.
+// Package stream is the agent's end of a stream: a second outbound connection, for bytes that would delay orders on the
+// bus. See dispatch/stream/DESIGN.md.
 package stream
 
 import (
@@ -21,14 +21,15 @@ const (
 	nextAddress = 300 * time.Millisecond // after which the next address is tried beside one that does not respond
 )
 
-// Call is all that Dial needs. It can be passed to another process as JSON, but contains secrets: use a pipe, not an argument.
+// Call is all that Dial needs. It can be passed to another process as JSON, but contains secrets: use a pipe, not an
+// argument.
 type Call struct {
 	Request wire.StreamRequest `json:"request"`
 	Proxy   string             `json:"proxy,omitempty"` // as in bus.Config
 }
 
-// Handler serves the streams of one purpose. It returns once the stream is dialed, and ctx ends then. Its error is the response to
-// the request.
+// Handler serves the streams of one purpose. It returns once the stream is dialed, and ctx ends then. Its error is the
+// response to the request.
 type Handler func(ctx context.Context, call Call) error
 
 // Refusal is an error of a Handler with one of the codes of wire.Answer. Other errors have wire.RefusedFailed.
@@ -37,7 +38,8 @@ type Refusal struct{ Code, Text string }
 // Error returns the text.
 func (r *Refusal) Error() string { return r.Text }
 
-// Dial connects to the first node that responds, and returns the stream. It takes at most 10 seconds; ctx limits only the dialing.
+// Dial connects to the first node that responds, and returns the stream. It takes at most 10 seconds; ctx limits only
+// the dialing.
 func Dial(ctx context.Context, call Call) (*framed.Conn, error) {
 	ctx, cancel := context.WithTimeout(ctx, dialTimeout)
 	defer cancel()
@@ -79,7 +81,9 @@ func Dial(ctx context.Context, call Call) (*framed.Conn, error) {
 			return framed.New(r.conn), nil
 		}
 	}
-	return nil, fmt.Errorf("it reaches no node for a stream (%s): allow outgoing connections from the machine to these addresses", strings.Join(failures, "; "))
+	return nil, fmt.Errorf(
+		"it reaches no node for a stream (%s): allow outgoing connections from the machine to these addresses",
+		strings.Join(failures, "; "))
 }
 
 // connect opens a TLS connection to a node.

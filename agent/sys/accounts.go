@@ -42,7 +42,8 @@ func (m *Machine) Users() ([]User, error) { return m.users.get(m, "/etc/passwd",
 // Groups returns the entries of /etc/group, by the same rules as Users.
 func (m *Machine) Groups() ([]Group, error) { return m.groups.get(m, "/etc/group", ParseGroup) }
 
-// accountCache keeps the entries of an account file while the file does not change. The check of each file with an owner needs them.
+// accountCache keeps the entries of an account file while the file does not change. The check of each file with an
+// owner needs them.
 type accountCache[T any] struct {
 	mu      sync.Mutex
 	version fileVersion

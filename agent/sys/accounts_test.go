@@ -9,7 +9,8 @@ import (
 	"github.com/muster-hq/muster/agent/sys"
 )
 
-const passwd = "root:x:0:0:root:/root:/bin/bash\nbroken line\nweb:x:33:44:Web,,,:/var/www:/bin/sh\nhuge:x:99999999999:1:::\n:x:1:1:::\n1000:x:7:7::/:/bin/sh"
+const passwd = "root:x:0:0:root:/root:/bin/bash\nbroken line\nweb:x:33:44:Web,,,:/var/www:/bin/sh\n" +
+	"huge:x:99999999999:1:::\n:x:1:1:::\n1000:x:7:7::/:/bin/sh"
 
 func TestAccountsBelowRoot(t *testing.T) {
 	m, dir := machine(t, nil)
@@ -19,7 +20,8 @@ func TestAccountsBelowRoot(t *testing.T) {
 	ctx := t.Context()
 	web := sys.User{Name: "web", UID: 33, GID: 44, Gecos: "Web,,,", Home: "/var/www", Shell: "/bin/sh"}
 	for name, want := range map[string]sys.User{
-		"web": web, "33": web, // by number
+		"web":  web,
+		"33":   web,                                                         // by number
 		"1000": {Name: "1000", UID: 7, GID: 7, Home: "/", Shell: "/bin/sh"}, // a name takes precedence over a number
 		"4242": {Name: "4242", UID: 4242, GID: -1},                          // a number without a name
 	} {
@@ -32,7 +34,8 @@ func TestAccountsBelowRoot(t *testing.T) {
 			t.Errorf("LookupUser(%q) = %+v, %v, want none", name, u, err)
 		}
 	}
-	if g, ok, err := m.LookupGroup(ctx, "web"); err != nil || !ok || !reflect.DeepEqual(g, sys.Group{Name: "web", GID: 44, Members: []string{"a", "b"}}) {
+	if g, ok, err := m.LookupGroup(ctx, "web"); err != nil || !ok ||
+		!reflect.DeepEqual(g, sys.Group{Name: "web", GID: 44, Members: []string{"a", "b"}}) {
 		t.Errorf("LookupGroup = %+v, %v, %v", g, ok, err)
 	}
 	if m.UserName(33) != "web" || m.UserName(5) != "5" || m.GroupName(44) != "web" || m.GroupName(5) != "5" {

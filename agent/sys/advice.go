@@ -14,8 +14,8 @@ import (
 // maxFirstLine is how much of a first line the kernel reads.
 const maxFirstLine = 256
 
-// startAdvice says what to do about a program that did not start because of its file; "" if that is unknown. The kernel reports a missing
-// interpreter as if the program were missing.
+// startAdvice says what to do about a program that did not start because of its file; "" if that is unknown. The kernel
+// reports a missing interpreter as if the program were missing.
 func startAdvice(program string, err error) string {
 	line := firstLine(program)
 	interpreter, isScript := strings.CutPrefix(line, "#!")

@@ -66,13 +66,22 @@ func (j BootJob) files() []bootFile {
 	units := "/etc/systemd/system/"
 	unit := j.Name + ".service"
 	return []bootFile{{
-		sign: "/run/systemd/system", name: units + unit, links: []string{units + target + ".wants/" + unit}, perm: 0o644,
+		sign:    "/run/systemd/system",
+		name:    units + unit,
+		links:   []string{units + target + ".wants/" + unit},
+		perm:    0o644,
 		content: fmt.Sprintf("%sExecStart=%s\n[Install]\nWantedBy=%s\n", j.Unit, forSystemd[1:], target),
 	}, {
-		sign: "/run/openrc/softlevel", name: "/etc/init.d/" + j.Name, links: runlevels, perm: 0o755,
-		content: fmt.Sprintf("#!/sbin/openrc-run\ndepend() { %s; }\nstart() {\n\tenv -i PATH=%s%s%s\n}\n", depend, SearchPath, forShell, background),
+		sign:  "/run/openrc/softlevel",
+		name:  "/etc/init.d/" + j.Name,
+		links: runlevels,
+		perm:  0o755,
+		content: fmt.Sprintf("#!/sbin/openrc-run\ndepend() { %s; }\nstart() {\n\tenv -i PATH=%s%s%s\n}\n",
+			depend, SearchPath, forShell, background),
 	}, {
-		sign: "/etc", name: "/etc/cron.d/boot-" + j.Name, perm: 0o644, // muster-NAME belongs to a cron entry
+		sign:    "/etc",
+		name:    "/etc/cron.d/boot-" + j.Name,
+		perm:    0o644, // muster-NAME belongs to a cron entry
 		content: "PATH=" + SearchPath + "\n@reboot root" + strings.ReplaceAll(forShell, "%", `\%`) + "\n",
 	}}
 }

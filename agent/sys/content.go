@@ -14,8 +14,9 @@ import (
 // ErrNotRegular is returned by OpenContent for anything but a regular file.
 var ErrNotRegular = errors.New("is not a regular file")
 
-// OpenContent opens a regular file for reading. It follows links, within the root if there is one, and as far as that is safe. real
-// is the path on the machine with all links resolved. Other files are not opened, since opening a device may have an effect.
+// OpenContent opens a regular file for reading. It follows links, within the root if there is one, and as far as that
+// is safe. real is the path on the machine with all links resolved. Other files are not opened, since opening a device
+// may have an effect.
 func (m *Machine) OpenContent(name string) (f *os.File, real string, err error) {
 	if err := m.checkHook(OpOpen, name); err != nil {
 		return nil, "", err
@@ -50,7 +51,8 @@ func (m *Machine) OpenContent(name string) (f *os.File, real string, err error) 
 	if err != nil {
 		return nil, "", fmt.Errorf("find the place of %s: %w", name, err)
 	}
-	again, err := unix.Open(at, unix.O_RDONLY|unix.O_NONBLOCK|unix.O_CLOEXEC, 0) // the file that was checked, even if name was replaced
+	// The file that was checked, even if name was replaced.
+	again, err := unix.Open(at, unix.O_RDONLY|unix.O_NONBLOCK|unix.O_CLOEXEC, 0)
 	if err != nil {
 		return nil, "", &fs.PathError{Op: string(OpOpen), Path: name, Err: err}
 	}

@@ -66,8 +66,8 @@ type Command struct {
 	OutlivesAgent bool
 	// StartsDaemons lets the processes that still run when the program has ended outlive the agent's unit.
 	StartsDaemons bool
-	// Verify protects root from a program with an absolute path that unprivileged users can change: it runs from a copy, and only if its
-	// SHA-256 is Digest.
+	// Verify protects root from a program with an absolute path that unprivileged users can change: it runs from a copy,
+	// and only if its SHA-256 is Digest.
 	Verify bool
 	Digest string
 }

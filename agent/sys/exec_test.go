@@ -25,7 +25,12 @@ func TestRunReturnsOutputAndExitCode(t *testing.T) {
 	m, dir := machine(t, nil)
 	put(t, dir+"/job/here", "", 0o600)
 	script(t, dir, `ls; cat; echo "$X $1" >&2; exit 7`)
-	r, err := m.Run(t.Context(), sys.Command{Argv: []string{"/s", "a b;c"}, Dir: "/job", Env: []string{"X=1"}, Stdin: []byte("in\n")})
+	r, err := m.Run(t.Context(), sys.Command{
+		Argv:  []string{"/s", "a b;c"},
+		Dir:   "/job",
+		Env:   []string{"X=1"},
+		Stdin: []byte("in\n"),
+	})
 	if want := (sys.Result{ExitCode: 7, Stdout: "here\nin\n", Stderr: "1 a b;c\n"}); err != nil || r != want {
 		t.Errorf("Run = %+v, %v, want %+v", r, err, want)
 	}
@@ -39,16 +44,19 @@ func TestRunKeepsHeadAndTail(t *testing.T) {
 	m, dir := machine(t, nil)
 	script(t, dir, "seq 1 20000")
 	r, err := m.Run(t.Context(), sys.Command{Argv: []string{"/s"}, Limit: 100})
-	if err != nil || !r.Truncated || !strings.HasPrefix(r.Stdout, "1\n2\n") || !strings.HasSuffix(r.Stdout, "19999\n20000\n") ||
+	if err != nil || !r.Truncated || !strings.HasPrefix(r.Stdout, "1\n2\n") ||
+		!strings.HasSuffix(r.Stdout, "19999\n20000\n") ||
 		!strings.Contains(r.Stdout, "bytes left out]") || len(r.Stdout) > 200 {
 		t.Errorf("Run = %+v, %v", r, err)
 	}
 	script(t, dir, "echo out; echo err >&2; exit 4")
-	if r, err := m.Run(t.Context(), sys.Command{Argv: []string{"/s"}, OutlivesAgent: true}); err != nil || r != (sys.Result{ExitCode: 4, Stdout: "out\n", Stderr: "err\n"}) {
+	if r, err := m.Run(t.Context(), sys.Command{Argv: []string{"/s"}, OutlivesAgent: true}); err != nil ||
+		r != (sys.Result{ExitCode: 4, Stdout: "out\n", Stderr: "err\n"}) {
 		t.Errorf("output of one that may outlive: %+v, %v", r, err)
 	}
 	script(t, dir, "printf 0123456789")
-	if r, err := m.Run(t.Context(), sys.Command{Argv: []string{"/s"}, Limit: 10}); err != nil || r.Truncated || r.Stdout != "0123456789" {
+	if r, err := m.Run(t.Context(), sys.Command{Argv: []string{"/s"}, Limit: 10}); err != nil ||
+		r.Truncated || r.Stdout != "0123456789" {
 		t.Errorf("just the limit: %+v, %v", r, err)
 	}
 }
@@ -65,7 +73,8 @@ func TestRunErrorsSayWhatToDo(t *testing.T) {
 		"rel/prog":     "absolute",
 		"no-such-prog": "not installed",
 	} {
-		if _, err := m.Run(t.Context(), sys.Command{Argv: []string{program}}); err == nil || !strings.Contains(err.Error(), text) {
+		if _, err := m.Run(t.Context(), sys.Command{Argv: []string{program}}); err == nil ||
+			!strings.Contains(err.Error(), text) {
 			t.Errorf("Run(%q) = %v, want %q", program, err, text)
 		}
 	}
@@ -85,7 +94,10 @@ func TestCancelKillsProcessGroup(t *testing.T) {
 		_, err := m.Run(ctx, sys.Command{Argv: []string{"/s"}})
 		ended <- err
 	}()
-	poll.Until(t, "the script has a child", func() bool { _, err := os.Stat(dir + "/child"); return err == nil })
+	poll.Until(t, "the script has a child", func() bool {
+		_, err := os.Stat(dir + "/child")
+		return err == nil
+	})
 	cancel()
 	if err := <-ended; !errors.Is(err, context.Canceled) {
 		t.Errorf("Run = %v", err)
@@ -138,7 +150,8 @@ func TestProgramDiesWithAgent(t *testing.T) {
 	for _, outlives := range []bool{false, true} {
 		t.Run(fmt.Sprint("outlives=", outlives), func(t *testing.T) {
 			_, dir := machine(t, nil)
-			script(t, dir, "echo $$ > pid.tmp; mv pid.tmp pid; while [ ! -e go ]; do sleep 0.05; done; echo out && echo err >&2 && touch done")
+			script(t, dir, "echo $$ > pid.tmp; mv pid.tmp pid; while [ ! -e go ]; do sleep 0.05; done; "+
+				"echo out && echo err >&2 && touch done")
 			agent := exec.Command(os.Args[0], "-test.run", "^TestProgramDiesWithAgent$")
 			agent.Env = append(os.Environ(), variable+"="+dir)
 			if outlives {
@@ -147,13 +160,19 @@ func TestProgramDiesWithAgent(t *testing.T) {
 			if err := agent.Start(); err != nil {
 				t.Fatal(err)
 			}
-			poll.Until(t, "the program runs", func() bool { _, err := os.Stat(dir + "/pid"); return err == nil })
+			poll.Until(t, "the program runs", func() bool {
+				_, err := os.Stat(dir + "/pid")
+				return err == nil
+			})
 			pid := strings.TrimSpace(read(t, dir+"/pid"))
 			_ = agent.Process.Kill()
 			_ = agent.Wait()
 			if outlives {
 				put(t, dir+"/go", "", 0o644)
-				poll.Until(t, "the program ends by itself", func() bool { _, err := os.Stat(dir + "/done"); return err == nil })
+				poll.Until(t, "the program ends by itself", func() bool {
+					_, err := os.Stat(dir + "/done")
+					return err == nil
+				})
 				return
 			}
 			poll.Until(t, "the program is dead", func() bool { return !alive(pid) })

@@ -37,7 +37,8 @@ type Attr struct {
 	Xattrs *Xattrs `json:"-"`
 }
 
-// inParentDir calls do with name's parent directory and the last part of name. do must not follow a link at that last part.
+// inParentDir calls do with name's parent directory and the last part of name. do must not follow a link at that last
+// part.
 func (m *Machine) inParentDir(op Op, name string, do func(dir directory, base string) error) error {
 	if err := m.checkHook(op, name); err != nil {
 		return err
@@ -69,8 +70,16 @@ func (m *Machine) Lstat(name string) (Info, error) {
 }
 
 func infoOf(st *unix.Stat_t) Info {
-	i := Info{Perm: st.Mode & 0o7777, UID: st.Uid, GID: st.Gid, Size: st.Size, Inode: [2]uint64{st.Dev, st.Ino}, Linked: st.Nlink > 1,
-		Modified: time.Unix(st.Mtim.Unix()), Changed: time.Unix(st.Ctim.Unix())}
+	i := Info{
+		Perm:     st.Mode & 0o7777,
+		UID:      st.Uid,
+		GID:      st.Gid,
+		Size:     st.Size,
+		Inode:    [2]uint64{st.Dev, st.Ino},
+		Linked:   st.Nlink > 1,
+		Modified: time.Unix(st.Mtim.Unix()),
+		Changed:  time.Unix(st.Ctim.Unix()),
+	}
 	switch st.Mode & unix.S_IFMT {
 	case unix.S_IFREG:
 	case unix.S_IFDIR:
@@ -113,7 +122,8 @@ func (m *Machine) Open(name string) (f *os.File, err error) {
 // MaxDigest is the size in bytes of the largest file that Digest reads.
 const MaxDigest = 1 << 30
 
-// ErrTooLarge is returned by Digest for a file that is larger than MaxDigest. Any user can make one of any length, with holes.
+// ErrTooLarge is returned by Digest for a file that is larger than MaxDigest. Any user can make one of any length, with
+// holes.
 var ErrTooLarge = errors.New("the file is too large to compare its content")
 
 // Digest returns the SHA-256 of a regular file's content in hexadecimal.
@@ -122,7 +132,8 @@ func (m *Machine) Digest(ctx context.Context, name string) (string, error) {
 	return digest, err
 }
 
-// Inspect returns what Lstat and Digest do for a regular file, but follows the path once. It fails with ErrTooLarge beyond limit bytes.
+// Inspect returns what Lstat and Digest do for a regular file, but follows the path once. It fails with ErrTooLarge
+// beyond limit bytes.
 func (m *Machine) Inspect(ctx context.Context, name string, limit int64) (info Info, digest string, err error) {
 	if err := m.checkHook(OpStat, name); err != nil {
 		return info, "", err
@@ -135,7 +146,8 @@ func (m *Machine) Inspect(ctx context.Context, name string, limit int64) (info I
 		return err
 	}
 	err = m.inParentDir(OpOpen, name, func(dir directory, base string) error {
-		if err := regular(unix.Fstatat(dir.fd, base, &st, unix.AT_SYMLINK_NOFOLLOW)); err != nil { // opening a device may have an effect
+		// opening a device may have an effect
+		if err := regular(unix.Fstatat(dir.fd, base, &st, unix.AT_SYMLINK_NOFOLLOW)); err != nil {
 			return err
 		}
 		fd, err := unix.Openat(dir.fd, base, unix.O_RDONLY|unix.O_NOFOLLOW|unix.O_NONBLOCK|unix.O_CLOEXEC, 0)
@@ -188,8 +200,8 @@ func (m *Machine) WriteFile(name string, content []byte, a Attr) error {
 	})
 }
 
-// tempName returns a free name for what will replace base. It is always the same, so that what an interrupted call left is deleted, unless
-// other users could occupy it.
+// tempName returns a free name for what will replace base. It is always the same, so that what an interrupted call left
+// is deleted, unless other users could occupy it.
 func (d directory) tempName(base string) string {
 	sum := sha256.Sum256([]byte(base))
 	name := ".muster-" + hex.EncodeToString(sum[:8])
@@ -234,7 +246,10 @@ func (w writer) write(content []byte, a Attr) error {
 		op Op
 		do func() error
 	}{
-		{OpWrite, func() error { _, err := f.Write(content); return unwrapPathError(err) }},
+		{OpWrite, func() error {
+			_, err := f.Write(content)
+			return unwrapPathError(err)
+		}},
 		{OpChown, func() error {
 			if a.UID < 0 && a.GID < 0 {
 				return nil
@@ -299,8 +314,9 @@ func (w writer) overwrite(content []byte, a Attr) error {
 	return unwrapPathError(errors.Join(err, unix.Unlinkat(w.dir, w.temp, 0)))
 }
 
-// keepAttributes copies the access control list and the extended attributes of the file that f replaces, if both have the same owner:
-// another one could have granted access to itself. Capabilities are not copied, since they were given to the old content.
+// keepAttributes copies the access control list and the extended attributes of the file that f replaces, if both have
+// the same owner: another one could have granted access to itself. Capabilities are not copied, since they were given
+// to the old content.
 func (w writer) keepAttributes(f *os.File) error {
 	fd, err := unix.Openat(w.dir, w.base, unix.O_PATH|unix.O_NOFOLLOW|unix.O_CLOEXEC, 0)
 	if errors.Is(err, unix.ENOENT) {
@@ -310,7 +326,8 @@ func (w writer) keepAttributes(f *os.File) error {
 	}
 	defer unix.Close(fd) //nolint:errcheck // nothing was written
 	var old, st unix.Stat_t
-	if err := errors.Join(unix.Fstat(fd, &old), unix.Fstat(int(f.Fd()), &st)); err != nil || old.Mode&unix.S_IFMT != unix.S_IFREG || old.Uid != st.Uid {
+	if err := errors.Join(unix.Fstat(fd, &old), unix.Fstat(int(f.Fd()), &st)); err != nil ||
+		old.Mode&unix.S_IFMT != unix.S_IFREG || old.Uid != st.Uid {
 		return err
 	}
 	x, err := readXattrs(fd)
@@ -349,8 +366,8 @@ func (m *Machine) change(op Op, name string, do func(fd int, st *unix.Stat_t, sa
 	})
 }
 
-// Chmod sets the twelve permission bits of a file or directory. It fails for a link, and with ErrUnsafePath if it would add permissions
-// to what an unprivileged user may have put there.
+// Chmod sets the twelve permission bits of a file or directory. It fails for a link, and with ErrUnsafePath if it would
+// add permissions to what an unprivileged user may have put there.
 func (m *Machine) Chmod(name string, perm uint32) error {
 	return m.change(OpChmod, name, func(fd int, st *unix.Stat_t, safe error) error {
 		switch {
@@ -366,8 +383,8 @@ func (m *Machine) Chmod(name string, perm uint32) error {
 // chmod changes a file by its descriptor. fchmod does not accept one with O_PATH, but chmod accepts its entry in /proc.
 func chmod(fd int, perm uint32) error { return unix.Chmod("/proc/self/fd/"+strconv.Itoa(fd), perm) }
 
-// Chown sets the owner and group of name without following a link; -1 leaves one unchanged. It fails with ErrUnsafePath if an
-// unprivileged user may have put somebody else's file or directory there.
+// Chown sets the owner and group of name without following a link; -1 leaves one unchanged. It fails with ErrUnsafePath
+// if an unprivileged user may have put somebody else's file or directory there.
 func (m *Machine) Chown(name string, uid, gid int) error {
 	return m.change(OpChown, name, func(fd int, _ *unix.Stat_t, safe error) error {
 		if safe != nil {
@@ -377,8 +394,8 @@ func (m *Machine) Chown(name string, uid, gid int) error {
 	})
 }
 
-// Mkdir creates one directory with exactly these attributes, regardless of the umask. In the directory of an unprivileged user, a new
-// one without a stated owner belongs to that user, too.
+// Mkdir creates one directory with exactly these attributes, regardless of the umask. In the directory of an
+// unprivileged user, a new one without a stated owner belongs to that user, too.
 func (m *Machine) Mkdir(name string, a Attr) error {
 	return m.inParentDir(OpMkdir, name, func(dir directory, base string) (err error) {
 		if err := unix.Mkdirat(dir.fd, base, 0o700); err != nil {

@@ -50,7 +50,9 @@ var own = sys.Attr{Perm: 0o640, UID: -1, GID: -1}
 
 func TestWriteFileIsAtomic(t *testing.T) {
 	boom := errors.New("boom")
-	for _, op := range []sys.Op{sys.OpCreate, sys.OpWrite, sys.OpChown, sys.OpChmod, sys.OpSync, sys.OpRename, sys.OpSyncDir} {
+	for _, op := range []sys.Op{
+		sys.OpCreate, sys.OpWrite, sys.OpChown, sys.OpChmod, sys.OpSync, sys.OpRename, sys.OpSyncDir,
+	} {
 		t.Run(string(op), func(t *testing.T) {
 			var seen []sys.Op
 			m, dir := machine(t, func(o sys.Op, name string) error {
@@ -62,7 +64,8 @@ func TestWriteFileIsAtomic(t *testing.T) {
 			})
 			put(t, dir+"/etc/motd", "old", 0o600)
 			err := m.WriteFile("/etc/motd", []byte("new"), own)
-			if !errors.Is(err, boom) || !strings.Contains(err.Error(), string(op)) || !strings.Contains(err.Error(), "/etc/motd") {
+			if !errors.Is(err, boom) || !strings.Contains(err.Error(), string(op)) ||
+				!strings.Contains(err.Error(), "/etc/motd") {
 				t.Errorf("error = %v, want one that names %s and the file", err, op)
 			}
 			want := "old"
@@ -86,13 +89,16 @@ func TestWriteFileSetsModeAndRemovesLeftovers(t *testing.T) {
 	var temp string
 	m, dir := machine(t, nil)
 	put(t, dir+"/f", "old", 0o600)
-	cut, err := sys.New(sys.Options{Root: dir, Before: func(o sys.Op, _ string) error {
-		if o == sys.OpRename {
-			files, _ := os.ReadDir(dir)
-			temp = files[0].Name()
-		}
-		return nil
-	}})
+	cut, err := sys.New(sys.Options{
+		Root: dir,
+		Before: func(o sys.Op, _ string) error {
+			if o == sys.OpRename {
+				files, _ := os.ReadDir(dir)
+				temp = files[0].Name()
+			}
+			return nil
+		},
+	})
 	if err != nil {
 		t.Fatal(err)
 	}
@@ -212,9 +218,18 @@ func TestCheckPath(t *testing.T) {
 		}
 	}
 	for bad, text := range map[string]string{
-		"": "absolute", "etc/motd": "absolute", "../x": "absolute", "/": "root itself", "/a/../b": "not clean",
-		"/a//b": "not clean", "/a/": "not clean", "/./a": "not clean", "/..": "not clean", "/a\x00b": "NUL",
-		"/" + strings.Repeat("x", 256): "255", "/" + strings.Repeat("x/", 3000): "4095",
+		"":                               "absolute",
+		"etc/motd":                       "absolute",
+		"../x":                           "absolute",
+		"/":                              "root itself",
+		"/a/../b":                        "not clean",
+		"/a//b":                          "not clean",
+		"/a/":                            "not clean",
+		"/./a":                           "not clean",
+		"/..":                            "not clean",
+		"/a\x00b":                        "NUL",
+		"/" + strings.Repeat("x", 256):   "255",
+		"/" + strings.Repeat("x/", 3000): "4095",
 	} {
 		if err := sys.CheckPath(bad); err == nil || !strings.Contains(err.Error(), text) {
 			t.Errorf("CheckPath(%.20q) = %v, want %q", bad, err, text)

@@ -25,7 +25,10 @@ func (m *Machine) RealPath(name string) string {
 	if parent == name {
 		return name
 	}
-	if m.atDir(parent, func(dir directory) error { parent = dir.name; return nil }) != nil {
+	if m.atDir(parent, func(dir directory) error {
+		parent = dir.name
+		return nil
+	}) != nil {
 		parent = m.RealPath(parent)
 	}
 	return path.Join(parent, path.Base(name))
@@ -110,7 +113,8 @@ func (m *Machine) Link(target, name string) error {
 		}
 		return m.inParentDir(OpCreate, name, func(dir directory, base string) error {
 			temp := dir.tempName(base)
-			if err := unix.Linkat(unix.AT_FDCWD, fmt.Sprint("/proc/self/fd/", f.Fd()), dir.fd, temp, unix.AT_SYMLINK_FOLLOW); err != nil {
+			if err := unix.Linkat(unix.AT_FDCWD, fmt.Sprint("/proc/self/fd/", f.Fd()), dir.fd,
+				temp, unix.AT_SYMLINK_FOLLOW); err != nil {
 				return err
 			}
 			if err := unix.Renameat(dir.fd, temp, dir.fd, base); err != nil {

@@ -2,8 +2,8 @@ package sys
 
 import "golang.org/x/sys/unix"
 
-// Locked reports whether another process holds an fcntl lock on a file. It takes no lock itself, which would make other programs fail. A
-// file that cannot be opened counts as not locked.
+// Locked reports whether another process holds an fcntl lock on a file. It takes no lock itself, which would make other
+// programs fail. A file that cannot be opened counts as not locked.
 func (m *Machine) Locked(name string) bool {
 	f, err := m.Open(name)
 	if err != nil {

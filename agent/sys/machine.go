@@ -57,7 +57,13 @@ type Machine struct {
 
 // New opens the machine. It fails if Root is not a directory that can be opened.
 func New(o Options) (*Machine, error) {
-	m := &Machine{root: "/", unprivileged: o.Unprivileged, anyAccount: o.AnyAccount, before: o.Before, accounts: make(chan struct{}, 1)}
+	m := &Machine{
+		root:         "/",
+		unprivileged: o.Unprivileged,
+		anyAccount:   o.AnyAccount,
+		before:       o.Before,
+		accounts:     make(chan struct{}, 1),
+	}
 	if o.Root == "" || o.Root == "/" {
 		return m, nil
 	}

@@ -14,10 +14,11 @@ import (
 
 const mountTable = "/proc/self/mountinfo"
 
-// watchMounts sends each path on which something is mounted or unmounted, until stop is called; inotify reports neither. Without
-// /proc it sends nothing. See proc_pid_mountinfo(5).
+// watchMounts sends each path on which something is mounted or unmounted, until stop is called; inotify reports
+// neither. Without /proc it sends nothing. See proc_pid_mountinfo(5).
 func watchMounts() (paths <-chan string, stop func()) {
-	table, err := unix.Open(mountTable, unix.O_RDONLY|unix.O_CLOEXEC, 0) // the poller of package os would consume its events
+	// The poller of package os would consume its events.
+	table, err := unix.Open(mountTable, unix.O_RDONLY|unix.O_CLOEXEC, 0)
 	if err != nil {
 		return nil, func() {}
 	}
@@ -73,7 +74,8 @@ func (m *Machine) IsMountPoint(name string) bool {
 	return slices.Contains(slices.Collect(maps.Values(readMounts())), m.HostPath(m.RealPath(name)))
 }
 
-// WithMountPoint calls use with a path that leads to name, whatever users rename or link meanwhile. Other programs can use it too.
+// WithMountPoint calls use with a path that leads to name, whatever users rename or link meanwhile. Other programs can
+// use it too.
 func (m *Machine) WithMountPoint(name string, use func(pinned string) error) error {
 	return m.change(OpOpen, name, func(fd int, st *unix.Stat_t, _ error) error {
 		if st.Mode&unix.S_IFMT == unix.S_IFLNK {
@@ -95,12 +97,13 @@ func (m *Machine) Unmount(name string) error {
 	})
 }
 
-// isMountedByRoot reports whether an open directory is the top of a mount, which no user can have moved there. Users can mount with FUSE,
-// and claim any owner.
+// isMountedByRoot reports whether an open directory is the top of a mount, which no user can have moved there. Users
+// can mount with FUSE, and claim any owner.
 func isMountedByRoot(fd int) bool {
 	var st unix.Statx_t
 	var system unix.Statfs_t
-	return unix.Statx(fd, "", unix.AT_EMPTY_PATH, unix.STATX_TYPE, &st) == nil && st.Attributes&unix.STATX_ATTR_MOUNT_ROOT != 0 &&
+	return unix.Statx(fd, "", unix.AT_EMPTY_PATH, unix.STATX_TYPE, &st) == nil &&
+		st.Attributes&unix.STATX_ATTR_MOUNT_ROOT != 0 &&
 		st.Mode&unix.S_IFMT == unix.S_IFDIR && unix.Fstatfs(fd, &system) == nil && system.Type != unix.FUSE_SUPER_MAGIC
 }
 

@@ -21,8 +21,8 @@ type output struct {
 	copied chan error // the result of reading the pipe
 }
 
-// newOutput returns a pipe, which needs no memory for omitted output. A program that outlives the agent gets a memory file, since a pipe
-// would break with the agent.
+// newOutput returns a pipe, which needs no memory for omitted output. A program that outlives the agent gets a memory
+// file, since a pipe would break with the agent.
 func newOutput(c Command) (*output, error) {
 	o := &output{headTail: headTail{limit: c.Limit, onLimit: c.OnLimit}, copied: make(chan error, 1)}
 	if o.limit <= 0 {
@@ -58,8 +58,9 @@ func (o *output) close() {
 	}
 }
 
-// finishOutputs reads the rest of the outputs after the program has ended. For each pipe that a background process still holds, it starts
-// a reader that discards the output, since writing to a closed pipe kills a process. It returns the readers' process ids.
+// finishOutputs reads the rest of the outputs after the program has ended. For each pipe that a background process
+// still holds, it starts a reader that discards the output, since writing to a closed pipe kills a process. It returns
+// the readers' process ids.
 func (m *Machine) finishOutputs(outputs ...*output) (readers []string) {
 	for _, o := range outputs {
 		if o.pipe == nil { // the file's position is shared with the program
@@ -78,7 +79,13 @@ func (m *Machine) finishOutputs(outputs ...*output) (readers []string) {
 			continue
 		}
 		// A goroutine would end with the agent. cat ends with the last writer.
-		reader := &exec.Cmd{Path: cat, Dir: "/", Env: []string{}, Stdin: o.pipe, SysProcAttr: &syscall.SysProcAttr{Setsid: true}}
+		reader := &exec.Cmd{
+			Path:        cat,
+			Dir:         "/",
+			Env:         []string{},
+			Stdin:       o.pipe,
+			SysProcAttr: &syscall.SysProcAttr{Setsid: true},
+		}
 		if reader.Start() == nil {
 			readers = append(readers, strconv.Itoa(reader.Process.Pid))
 			go func() { _ = reader.Wait() }()

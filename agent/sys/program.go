@@ -14,15 +14,15 @@ import (
 // maxProgramCopy is the size in bytes of the largest program that runs from a copy.
 const maxProgramCopy = 256 << 20
 
-// writableByUsers reports whether an unprivileged user may change a file, or replace root's entries of a directory. The group's bits are
-// also the mask of an access control list.
+// writableByUsers reports whether an unprivileged user may change a file, or replace root's entries of a directory. The
+// group's bits are also the mask of an access control list.
 func (w *walk) writableByUsers(st *unix.Stat_t) bool {
 	sticky := st.Mode&unix.S_IFMT == unix.S_IFDIR && st.Mode&unix.S_ISVTX != 0
 	return (!trusted(st.Uid) && st.Uid != w.user) || (st.Mode&0o022 != 0 && !sticky)
 }
 
-// copyIfExposed returns nil if only root can change a program. Otherwise it returns a copy in memory, provided that the program has the
-// SHA-256 digest: a user could exchange the file itself after the check.
+// copyIfExposed returns nil if only root can change a program. Otherwise it returns a copy in memory, provided that the
+// program has the SHA-256 digest: a user could exchange the file itself after the check.
 func (m *Machine) copyIfExposed(name, digest string) (*os.File, error) {
 	w, err := m.newWalk()
 	if err != nil {
@@ -34,7 +34,8 @@ func (m *Machine) copyIfExposed(name, digest string) (*os.File, error) {
 		return nil, err
 	}
 	var st unix.Stat_t
-	if err := unix.Fstatat(w.at().fd, base, &st, unix.AT_SYMLINK_NOFOLLOW); err != nil || (!w.exposed && !w.writableByUsers(&st)) {
+	if err := unix.Fstatat(w.at().fd, base, &st, unix.AT_SYMLINK_NOFOLLOW); err != nil ||
+		(!w.exposed && !w.writableByUsers(&st)) {
 		return nil, err
 	}
 	f, _, err := m.OpenContent(name)
@@ -54,7 +55,8 @@ func (m *Machine) copyIfExposed(name, digest string) (*os.File, error) {
 	sum := sha256.New()
 	_, err = io.Copy(io.MultiWriter(private, sum), io.LimitReader(f, maxProgramCopy))
 	if err == nil && hex.EncodeToString(sum.Sum(nil)) != digest {
-		err = fmt.Errorf("%w: it does not have the described content, and users other than root can change it; apply the file again, or keep it where only root can write", ErrUnsafePath)
+		err = fmt.Errorf("%w: it does not have the described content, and users other than root can change it; "+
+			"apply the file again, or keep it where only root can write", ErrUnsafePath)
 	}
 	if err != nil {
 		private.Close()
@@ -63,8 +65,8 @@ func (m *Machine) copyIfExposed(name, digest string) (*os.File, error) {
 	return private, nil
 }
 
-// StatProtected describes the file or directory to which name leads. It returns ErrUnsafePath if an unprivileged user can change or
-// replace it.
+// StatProtected describes the file or directory to which name leads. It returns ErrUnsafePath if an unprivileged user
+// can change or replace it.
 func (m *Machine) StatProtected(name string) (Info, error) { return m.StatProtectedFor(name, 0) }
 
 // StatProtectedFor is like StatProtected, but also trusts one user.
@@ -84,7 +86,8 @@ func (m *Machine) StatProtectedFor(name string, uid int) (Info, error) {
 		return Info{}, &os.PathError{Op: string(OpStat), Path: name, Err: err}
 	}
 	if w.exposed || w.writableByUsers(&st) || st.Mode&0o022 != 0 {
-		return Info{}, fmt.Errorf("%w: others than root can change %s or a directory above it; use chown root and chmod go-w", ErrUnsafePath, name)
+		return Info{}, fmt.Errorf("%w: others than root can change %s or a directory above it; use chown root and chmod go-w",
+			ErrUnsafePath, name)
 	}
 	return infoOf(&st), nil
 }

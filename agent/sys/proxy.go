@@ -19,7 +19,8 @@ func ProxyEnvironment() (env []string) {
 // proxyLogin matches a variable up to the end of its user and password. The scheme is optional.
 var proxyLogin = regexp.MustCompile(`(?s)^(\w+=(?:\w+://)?).*@`)
 
-// PublicProxyEnvironment is like ProxyEnvironment without credentials, for programs of other users, who can read their environment.
+// PublicProxyEnvironment is like ProxyEnvironment without credentials, for programs of other users, who can read their
+// environment.
 func PublicProxyEnvironment() []string {
 	env := ProxyEnvironment()
 	for i, variable := range env {

@@ -27,8 +27,9 @@ func (m *Machine) hasSystemd() bool {
 
 func scopeName() string { return "muster-" + strings.ToLower(rand.Text()[:12]) + ".scope" }
 
-// InScope returns a command line that runs argv in a systemd scope of its own, which a stop of the agent's unit does not reach. It returns
-// argv if there is no such scope: a broken systemd must not prevent the installation of the package that repairs it.
+// InScope returns a command line that runs argv in a systemd scope of its own, which a stop of the agent's unit does
+// not reach. It returns argv if there is no such scope: a broken systemd must not prevent the installation of the
+// package that repairs it.
 func (m *Machine) InScope(ctx context.Context, argv []string) []string {
 	// Some versions of systemd-run expand variables in arguments.
 	if !m.hasSystemd() || strings.Contains(strings.Join(argv, ""), "$") {
@@ -53,7 +54,8 @@ func (m *Machine) InScope(ctx context.Context, argv []string) []string {
 	return wrap(argv...)
 }
 
-// unitProcesses returns the ids of the processes in the agent's systemd service, and nil if the agent is not part of a service.
+// unitProcesses returns the ids of the processes in the agent's systemd service, and nil if the agent is not part of a
+// service.
 func (m *Machine) unitProcesses() []string {
 	groups, err := os.ReadFile("/proc/self/cgroup")
 	if err != nil || !m.hasSystemd() {
@@ -73,8 +75,9 @@ func (m *Machine) unitProcesses() []string {
 	return nil
 }
 
-// releaseDaemons moves the processes that a program left behind, and the readers of their output, from the agent's service to a new
-// scope. before is the result of unitProcesses from before the program started. If systemd refuses, the processes stay in the service.
+// releaseDaemons moves the processes that a program left behind, and the readers of their output, from the agent's
+// service to a new scope. before is the result of unitProcesses from before the program started. If systemd refuses,
+// the processes stay in the service.
 func (m *Machine) releaseDaemons(ctx context.Context, program string, before, readers []string) {
 	ctx, cancel := context.WithTimeout(ctx, scopeTimeout)
 	defer cancel()
@@ -89,10 +92,12 @@ func (m *Machine) releaseDaemons(ctx context.Context, program string, before, re
 		if failed { // one process that has ended fails the whole request
 			pids = pids[:1]
 		}
-		r, err := m.Run(ctx, Command{Argv: slices.Concat([]string{"busctl", "call", "org.freedesktop.systemd1", "/org/freedesktop/systemd1",
+		r, err := m.Run(ctx, Command{Argv: slices.Concat([]string{
+			"busctl", "call", "org.freedesktop.systemd1", "/org/freedesktop/systemd1",
 			"org.freedesktop.systemd1.Manager", "StartTransientUnit", "ssa(sv)a(sa(sv))", scopeName(), "fail", "3",
 			"Description", "s", "Background processes of " + program, "CollectMode", "s", "inactive-or-failed",
-			"PIDs", "au", strconv.Itoa(len(pids))}, pids, []string{"0"})})
+			"PIDs", "au", strconv.Itoa(len(pids)),
+		}, pids, []string{"0"})})
 		if err != nil {
 			return
 		}

@@ -11,7 +11,8 @@ import (
 // ScriptPath is where a program reads Command.Script.
 const ScriptPath = "/dev/fd/3"
 
-// openScript returns a file in memory that has a script and cannot be changed. A program of another user could not open a pipe.
+// openScript returns a file in memory that has a script and cannot be changed. A program of another user could not open
+// a pipe.
 func openScript(script string) (*os.File, error) {
 	fd, err := unix.MemfdCreate("script", unix.MFD_CLOEXEC|unix.MFD_ALLOW_SEALING)
 	if err != nil {
@@ -20,7 +21,8 @@ func openScript(script string) (*os.File, error) {
 	f := os.NewFile(uintptr(fd), "script")
 	_, err = f.WriteAt([]byte(script), 0)
 	if err == nil {
-		_, err = unix.FcntlInt(f.Fd(), unix.F_ADD_SEALS, unix.F_SEAL_WRITE|unix.F_SEAL_GROW|unix.F_SEAL_SHRINK|unix.F_SEAL_SEAL)
+		_, err = unix.FcntlInt(f.Fd(), unix.F_ADD_SEALS,
+			unix.F_SEAL_WRITE|unix.F_SEAL_GROW|unix.F_SEAL_SHRINK|unix.F_SEAL_SEAL)
 	}
 	if err != nil {
 		return nil, errors.Join(fmt.Errorf("write the script: %w", err), f.Close())

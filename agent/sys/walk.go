@@ -20,10 +20,10 @@ var errEscapes = errors.New("the path escapes from the root directory of the age
 // maxLinks is the number of symbolic links that a path may contain, as in the kernel.
 const maxLinks = 40
 
-// walk follows a path component by component, with a descriptor of each directory, so that nobody can replace a part between a check
-// and its use. The rules are those of systemd-tmpfiles: links are followed only if root (or the agent's user) owns them, and the
-// directory of another user leads only to what that user owns. Such a user could otherwise put a link to /etc, or somebody else's
-// directory, in place of the one that was described.
+// walk follows a path component by component, with a descriptor of each directory, so that nobody can replace a part
+// between a check and its use. The rules are those of systemd-tmpfiles: links are followed only if root (or the agent's
+// user) owns them, and the directory of another user leads only to what that user owns. Such a user could otherwise put
+// a link to /etc, or somebody else's directory, in place of the one that was described.
 type walk struct {
 	m       *Machine
 	dirs    []directory // open ones, from the root to the current one
@@ -83,11 +83,12 @@ func (d directory) allows(name string, uid uint32) error {
 	if trusted(d.uid) || uid == d.uid {
 		return nil
 	}
-	return fmt.Errorf("%w: %s belongs to user %d, but its directory to user %d, who can replace it; give both the same owner, or the directory to root", ErrUnsafePath, name, uid, d.uid)
+	return fmt.Errorf("%w: %s belongs to user %d, but its directory to user %d, who can replace it; "+
+		"give both the same owner, or the directory to root", ErrUnsafePath, name, uid, d.uid)
 }
 
-// follow walks down a path. If final is set, the last part may be a file: it stays, and follow returns its name in the current
-// directory.
+// follow walks down a path. If final is set, the last part may be a file: it stays, and follow returns its name in the
+// current directory.
 func (w *walk) follow(name string, final bool) (base string, err error) {
 	parts := strings.Split(name, "/")
 	for len(parts) > 0 {
@@ -155,7 +156,9 @@ func (w *walk) link(part, at string) (target string, isLink bool, err error) {
 		return "", false, err
 	}
 	if !trusted(st.Uid) {
-		return "", true, fmt.Errorf("%w: %s is a link of user %d, and only links of root are followed; name the place to which it leads", ErrUnsafePath, at, st.Uid)
+		return "", true, fmt.Errorf(
+			"%w: %s is a link of user %d, and only links of root are followed; name the place to which it leads",
+			ErrUnsafePath, at, st.Uid)
 	}
 	if err := w.at().allows(at, st.Uid); err != nil {
 		return "", true, err
@@ -172,8 +175,8 @@ func (w *walk) link(part, at string) (target string, isLink bool, err error) {
 	return string(buf[:n]), true, nil
 }
 
-// CheckProtected returns ErrUnsafePath if an unprivileged user can add entries to a directory, or replace one above it. Of a missing
-// directory it checks the part that exists. Use it before another program follows the path.
+// CheckProtected returns ErrUnsafePath if an unprivileged user can add entries to a directory, or replace one above it.
+// Of a missing directory it checks the part that exists. Use it before another program follows the path.
 func (m *Machine) CheckProtected(dir string) error {
 	w, err := m.newWalk()
 	if err != nil {
@@ -205,7 +208,8 @@ func (m *Machine) atDir(name string, do func(dir directory) error) error {
 // inDir calls do with a directory, which is open for reading.
 func (m *Machine) inDir(name string, do func(dir directory) error) error {
 	return m.atDir(name, func(dir directory) (err error) {
-		if dir.fd, err = unix.Openat(dir.fd, ".", unix.O_RDONLY|unix.O_DIRECTORY|unix.O_CLOEXEC, 0); err != nil { // O_PATH cannot be synced
+		// O_PATH cannot be synced
+		if dir.fd, err = unix.Openat(dir.fd, ".", unix.O_RDONLY|unix.O_DIRECTORY|unix.O_CLOEXEC, 0); err != nil {
 			return &fs.PathError{Op: string(OpOpen), Path: name, Err: err}
 		}
 		defer unix.Close(dir.fd) //nolint:errcheck // the callers sync what they write
@@ -213,11 +217,13 @@ func (m *Machine) inDir(name string, do func(dir directory) error) error {
 	})
 }
 
-// mayGive returns an error if changing the owner or the mode of a file or directory in d could give an unprivileged user something that
-// was not described: somebody else's directory that the user moved there, or another name (hard link) of somebody else's file.
+// mayGive returns an error if changing the owner or the mode of a file or directory in d could give an unprivileged
+// user something that was not described: somebody else's directory that the user moved there, or another name (hard
+// link) of somebody else's file.
 func (d directory) mayGive(name string, st *unix.Stat_t) error {
 	if shared := !trusted(d.uid) || d.mode&0o022 != 0; shared && st.Mode&unix.S_IFMT == unix.S_IFREG && st.Nlink > 1 {
-		return fmt.Errorf("%w: %s has %d names (hard links), and others may write to its directory; replace it by a copy", ErrUnsafePath, name, st.Nlink)
+		return fmt.Errorf("%w: %s has %d names (hard links), and others may write to its directory; replace it by a copy",
+			ErrUnsafePath, name, st.Nlink)
 	}
 	return d.allows(name, st.Uid)
 }

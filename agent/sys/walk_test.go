@@ -20,7 +20,8 @@ import (
 // alice and bob are users without an account. The tests need root to give them files.
 const alice, bob = 61001, 61002
 
-// homes makes a directory of root with one of alice and one of bob in it, and a directory and a file of root beside them.
+// homes makes a directory of root with one of alice and one of bob in it, and a directory and a file of root beside
+// them.
 func homes(t *testing.T) (*sys.Machine, string) {
 	t.Helper()
 	if os.Geteuid() != 0 {
@@ -87,8 +88,12 @@ func TestUserCannotRedirectAgent(t *testing.T) {
 	} {
 		attr := sys.Attr{Perm: 0o777, UID: alice, GID: alice}
 		calls := map[string]error{
-			"write": m.WriteFile(at+"/new", []byte("x"), attr), "mkdir": m.Mkdir(at+"/d", attr), "mkdirall": m.MkdirAll(at + "/d/e"),
-			"chown": m.Chown(at+"/x.sh", alice, alice), "chmod": m.Chmod(at+"/x.sh", 0o666), "remove": m.Remove(at + "/x.sh"),
+			"write":    m.WriteFile(at+"/new", []byte("x"), attr),
+			"mkdir":    m.Mkdir(at+"/d", attr),
+			"mkdirall": m.MkdirAll(at + "/d/e"),
+			"chown":    m.Chown(at+"/x.sh", alice, alice),
+			"chmod":    m.Chmod(at+"/x.sh", 0o666),
+			"remove":   m.Remove(at + "/x.sh"),
 		}
 		_, calls["lstat"] = m.Lstat(at + "/x.sh")
 		_, calls["digest"] = m.Digest(t.Context(), at+"/x.sh")
@@ -99,10 +104,12 @@ func TestUserCannotRedirectAgent(t *testing.T) {
 			}
 		}
 	}
-	if files, _ := os.ReadDir(dir + "/etc/profile.d"); len(files) != 1 || owner(t, dir+"/etc/profile.d/x.sh") != 0 || owner(t, dir+"/etc/profile.d") != 0 {
+	if files, _ := os.ReadDir(dir + "/etc/profile.d"); len(files) != 1 || owner(t, dir+"/etc/profile.d/x.sh") != 0 ||
+		owner(t, dir+"/etc/profile.d") != 0 {
 		t.Errorf("root's directory was changed: %v", files)
 	}
-	if _, _, err := m.OpenContent(link(t, alice, "../etc/profile.d/x.sh", home+"/file")); !errors.Is(err, sys.ErrUnsafePath) {
+	if _, _, err := m.OpenContent(link(t, alice, "../etc/profile.d/x.sh", home+"/file")); !errors.Is(err,
+		sys.ErrUnsafePath) {
 		t.Errorf("read a file through a link of alice: %v", err)
 	}
 }
@@ -182,17 +189,22 @@ func TestHugeFileIsNotRead(t *testing.T) {
 	}
 }
 
-// TestFileKeepsAccessControlList checks that a new content does not lose what an administrator granted, and grants nothing to others.
+// TestFileKeepsAccessControlList checks that a new content does not lose what an administrator granted, and grants
+// nothing to others.
 func TestFileKeepsAccessControlList(t *testing.T) {
 	m, dir := homes(t)
 	put(t, dir+"/f", "old", 0o640)
 	put(t, dir+"/alice/f", "old", 0o640)
 	give(t, alice, dir+"/alice/f")
 	// user::rw- user:61002:r-- group::r-- mask::r-- other::---, as in the kernel's posix_acl_xattr.h
-	acl := []byte{2, 0, 0, 0, 1, 0, 6, 0, 255, 255, 255, 255, 2, 0, 4, 0, 0x4a, 0xee, 0, 0, 4, 0, 4, 0, 255, 255, 255, 255, 16, 0, 4, 0, 255, 255, 255, 255, 32, 0, 0, 0, 255, 255, 255, 255}
+	acl := []byte{
+		2, 0, 0, 0, 1, 0, 6, 0, 255, 255, 255, 255, 2, 0, 4, 0, 0x4a, 0xee, 0, 0, 4, 0, 4, 0, 255, 255,
+		255, 255, 16, 0, 4, 0, 255, 255, 255, 255, 32, 0, 0, 0, 255, 255, 255, 255,
+	}
 	const key = "system.posix_acl_access"
 	for _, name := range []string{dir + "/f", dir + "/alice/f"} {
-		if err := errors.Join(unix.Setxattr(name, key, acl, 0), unix.Setxattr(name, "user.note", []byte("kept"), 0)); err != nil {
+		if err := errors.Join(unix.Setxattr(name, key, acl, 0),
+			unix.Setxattr(name, "user.note", []byte("kept"), 0)); err != nil {
 			t.Skipf("the file system of %s has no access control lists: %v", dir, err)
 		}
 		if err := m.WriteFile(name, []byte("new"), sys.Attr{Perm: 0o640, UID: 0, GID: 0}); err != nil {
@@ -223,7 +235,8 @@ func TestMountedFileIsWritten(t *testing.T) {
 	if err := m.WriteFile(dir+"/hosts", []byte("new"), sys.Attr{Perm: 0o600, UID: bob, GID: -1}); err != nil {
 		t.Fatal(err)
 	}
-	if i, err := m.Lstat(dir + "/hosts"); err != nil || read(t, dir+"/outside") != "new" || i.Perm != 0o600 || i.UID != bob {
+	if i, err := m.Lstat(dir + "/hosts"); err != nil ||
+		read(t, dir+"/outside") != "new" || i.Perm != 0o600 || i.UID != bob {
 		t.Errorf("%q, %+v, %v", read(t, dir+"/outside"), i, err)
 	}
 	if _, err := os.Stat(dir + "/hosts"); err != nil {

@@ -15,15 +15,16 @@ import (
 	"github.com/fsnotify/fsnotify"
 )
 
-// rewatchDelay is the time from a change above a watched name to the new watches, so that many changes cause few updates.
+// rewatchDelay is the time from a change above a watched name to the new watches, so that many changes cause few
+// updates.
 const rewatchDelay = 50 * time.Millisecond
 
 // AnyEntry is the last part of a watched name that stands for all entries of its directory.
 const AnyEntry = "*"
 
-// Watch calls changed(name) whenever one of the names may have been written, replaced, created, deleted, or had
-// its attributes changed, also because a directory or link that leads to it was replaced or mounted. It may call it too often.
-// It returns nil when ctx ends.
+// Watch calls changed(name) whenever one of the names may have been written, replaced, created, deleted, or had its
+// attributes changed, also because a directory or link that leads to it was replaced or mounted. It may call it too
+// often. It returns nil when ctx ends.
 func (m *Machine) Watch(ctx context.Context, names []string, changed func(name string)) error {
 	return m.WatchAndNotify(ctx, names, func() {}, changed)
 }
@@ -37,7 +38,14 @@ func (m *Machine) WatchAndNotify(ctx context.Context, names []string, begun func
 	defer inotify.Close()
 	mounts, stop := watchMounts()
 	defer stop()
-	w := &watch{m: m, inotify: inotify, changed: changed, names: map[string][]string{}, dirs: map[string]os.FileInfo{}, moved: map[string]bool{}}
+	w := &watch{
+		m:       m,
+		inotify: inotify,
+		changed: changed,
+		names:   map[string][]string{},
+		dirs:    map[string]os.FileInfo{},
+		moved:   map[string]bool{},
+	}
 	for _, name := range names {
 		w.names[path.Dir(name)] = append(w.names[path.Dir(name)], name)
 	}
@@ -116,8 +124,8 @@ func (w *watch) event(e fsnotify.Event) {
 	}
 }
 
-// updateWatches watches the directories that lead to the names now. It follows them again after each new watch, since a part may have
-// been replaced in between.
+// updateWatches watches the directories that lead to the names now. It follows them again after each new watch, since a
+// part may have been replaced in between.
 func (w *watch) updateWatches() error {
 	w.rewatch = nil
 	for range 16 { // gives up if the directories keep changing; the next event calls this again
@@ -152,7 +160,8 @@ func (w *watch) updateWatches() error {
 	return nil
 }
 
-// unwatch removes the watch on a directory, if there is one. Its only errors say that the kernel has removed it already.
+// unwatch removes the watch on a directory, if there is one. Its only errors say that the kernel has removed it
+// already.
 func (w *watch) unwatch(dir string) {
 	if w.dirs[dir] != nil {
 		_ = w.inotify.Remove(dir)
@@ -177,8 +186,8 @@ func (w *watch) follow() map[string]os.FileInfo {
 	return dirs
 }
 
-// followTo returns the path of a directory on the host, and adds the directories on the way to dirs. ok is false if a part is missing,
-// or is a link that the agent does not follow.
+// followTo returns the path of a directory on the host, and adds the directories on the way to dirs. ok is false if a
+// part is missing, or is a link that the agent does not follow.
 func (w *watch) followTo(dir string, dirs map[string]os.FileInfo) (at string, ok bool) {
 	at = w.m.root
 	info, err := os.Lstat(at)

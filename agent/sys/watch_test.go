@@ -155,7 +155,9 @@ func TestWatchFollowsReplacedDirectoriesAndLinks(t *testing.T) {
 		do         func() error
 	}{
 		{"another target of a link", "/srv/current/conf/f", func() error { return link("releases/2") }},
-		{"a directory behind a link moves away", "/srv/current/conf/f", func() error { return os.Rename(dir+"/srv/releases", dir+"/srv/old") }},
+		{"a directory behind a link moves away", "/srv/current/conf/f", func() error {
+			return os.Rename(dir+"/srv/releases", dir+"/srv/old")
+		}},
 		{"a link to a directory that exists", "/srv/current/conf/f", func() error { return link("../srv/old/1") }},
 		{"another directory above", "/a/b/f", func() error {
 			return errors.Join(os.Rename(dir+"/a", dir+"/gone"), os.Rename(dir+"/next", dir+"/a"))

@@ -7,8 +7,8 @@ import (
 	"golang.org/x/sys/unix"
 )
 
-// IsOpenForWriting reports whether a program has a regular file open for writing. It returns false if the file is missing or the kernel
-// cannot tell, as on a network file system.
+// IsOpenForWriting reports whether a program has a regular file open for writing. It returns false if the file is
+// missing or the kernel cannot tell, as on a network file system.
 func (m *Machine) IsOpenForWriting(name string) (bool, error) {
 	f, err := m.Open(name)
 	if errors.Is(err, fs.ErrNotExist) {
@@ -27,5 +27,6 @@ func (m *Machine) IsOpenForWriting(name string) (bool, error) {
 		return false, &fs.PathError{Op: "statfs", Path: name, Err: err}
 	}
 	kind := uint32(st.Type)
-	return kind != unix.NFS_SUPER_MAGIC && kind != unix.CIFS_SUPER_MAGIC && kind != unix.SMB2_SUPER_MAGIC, nil // these refuse most leases
+	// These refuse most leases.
+	return kind != unix.NFS_SUPER_MAGIC && kind != unix.CIFS_SUPER_MAGIC && kind != unix.SMB2_SUPER_MAGIC, nil
 }

@@ -32,7 +32,8 @@ func readXattrs(fd int) (Xattrs, error) {
 	size := 0
 	buf := make([]byte, maxXattr)
 	n, err := unix.Listxattr(at, buf)
-	if err != nil && !errors.Is(err, unix.E2BIG) && !errors.Is(err, unix.ENOENT) { // with too many names, or without /proc, there are none
+	// With too many names, or without /proc, there are none.
+	if err != nil && !errors.Is(err, unix.E2BIG) && !errors.Is(err, unix.ENOENT) {
 		return nil, fmt.Errorf("list the extended attributes: %w", err)
 	}
 	for name := range strings.SplitSeq(string(buf[:max(n, 0)]), "\x00") {

@@ -17,7 +17,8 @@ func TestDefaultACLOfUserAppliesOnlyToOwnFiles(t *testing.T) {
 	const acl = "\x02\x00\x00\x00\x01\x00\x06\x00" + nobody + "\x02\x00\x04\x00\x01\x00\x00\x00\x04\x00\x00\x00" + nobody +
 		"\x10\x00\x04\x00" + nobody + "\x20\x00\x00\x00" + nobody // u::rw,u:1:r,g::-,m::r,o::-
 	dir := t.TempDir()
-	if err := errors.Join(os.Chown(dir, 1, 1), unix.Setxattr(dir, "system.posix_acl_default", []byte(acl), 0)); err != nil {
+	if err := errors.Join(os.Chown(dir, 1, 1),
+		unix.Setxattr(dir, "system.posix_acl_default", []byte(acl), 0)); err != nil {
 		t.Skip("needs root and access control lists:", err)
 	}
 	m, err := sys.New(sys.Options{})

@@ -15,16 +15,19 @@ import (
 	"github.com/muster-hq/muster/internal/collection/version"
 )
 
-// deletedCode matches an executable mapping of a deleted file. Programs that generate code map files outside these directories.
+// deletedCode matches an executable mapping of a deleted file. Programs that generate code map files outside these
+// directories.
 var deletedCode = regexp.MustCompile(`(?m)^\S+ ..x. \S+ \S+ \d+ +/(usr|lib\w*|s?bin|opt|srv)/.* \(deleted\)$`)
 
-// staleServices returns the sorted units of systemd whose processes run deleted programs or libraries. root is the root directory.
+// staleServices returns the sorted units of systemd whose processes run deleted programs or libraries. root is the root
+// directory.
 func staleServices(root fs.FS) (units []string) {
 	processes, _ := fs.Glob(root, "proc/[0-9]*") // the pattern is valid
 	own, _ := fs.ReadLink(root, "proc/self/ns/pid")
 	for _, dir := range processes {
 		unit := unitOf(root, dir)
-		if namespace, _ := fs.ReadLink(root, dir+"/ns/pid"); unit == "" || namespace != own || slices.Contains(units, unit) { // not those of containers
+		// Not those of containers.
+		if namespace, _ := fs.ReadLink(root, dir+"/ns/pid"); unit == "" || namespace != own || slices.Contains(units, unit) {
 			continue
 		}
 		if deletedCode.MatchString(readText(root, dir+"/maps")) {
@@ -78,11 +81,13 @@ func rebootReasons(root fs.FS, stale []string) []string {
 	images, _ := fs.Glob(root, "boot/vmlinu[xz]-*") // the pattern is valid
 	newest := running
 	for _, image := range images {
-		if _, release, _ := strings.Cut(image, "-"); version.Debian(kernelNumber.FindString(release), kernelNumber.FindString(newest)) > 0 {
+		if _, release, _ := strings.Cut(image, "-"); version.Debian(kernelNumber.FindString(release),
+			kernelNumber.FindString(newest)) > 0 {
 			newest = release
 		}
 	}
-	if newest != running && !exists(root, "run/systemd/container") && !exists(root, ".dockerenv") { // a container has the kernel of its host
+	// A container has the kernel of its host.
+	if newest != running && !exists(root, "run/systemd/container") && !exists(root, ".dockerenv") {
 		reasons = append(reasons, fmt.Sprintf("kernel %q is installed, but %q runs", newest, running))
 	}
 	if slices.ContainsFunc(stale, isBus) {
@@ -96,8 +101,8 @@ func (m *Machine) RebootReasons() []string {
 	return rebootReasons(os.DirFS("/"), staleServices(os.DirFS("/")))
 }
 
-// RestartStale restarts the stale services and returns them. It leaves out D-Bus and logind, whose restart ends sessions, the agent, and
-// one-shot units.
+// RestartStale restarts the stale services and returns them. It leaves out D-Bus and logind, whose restart ends
+// sessions, the agent, and one-shot units.
 func (m *Machine) RestartStale(ctx context.Context) (restarted []string, err error) {
 	defer m.rescan()
 	root := os.DirFS("/")
@@ -106,7 +111,8 @@ func (m *Machine) RestartStale(ctx context.Context) (restarted []string, err err
 	}))
 }
 
-// restartServices leaves out one-shot units, such as a backup or cloud-init: a restart would kill their work and run it a second time.
+// restartServices leaves out one-shot units, such as a backup or cloud-init: a restart would kill their work and run it
+// a second time.
 func restartServices(ctx context.Context, r apt.Runner, units []string) (restarted []string, err error) {
 	for _, unit := range units {
 		shown, failed := pkgmgr.Query(ctx, r, "systemctl", "show", "--property=Type", "--", unit)

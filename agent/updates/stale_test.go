@@ -81,7 +81,12 @@ func TestReasonsForAReboot(t *testing.T) {
 func TestRefreshIsDueAfterItsTimeOrAfterTheClockWasSetBack(t *testing.T) {
 	t.Parallel()
 	now := time.Now()
-	for left, want := range map[time.Duration]bool{-time.Second: true, time.Hour: false, 23 * time.Hour: false, 25 * time.Hour: true} {
+	for left, want := range map[time.Duration]bool{
+		-time.Second:   true,
+		time.Hour:      false,
+		23 * time.Hour: false,
+		25 * time.Hour: true,
+	} {
 		if got := (index{Next: now.Add(left)}).due(now); got != want {
 			t.Errorf("%s before the next refresh: due is %t", left, got)
 		}

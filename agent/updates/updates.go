@@ -1,4 +1,5 @@
-// Package updates reports what a machine needs, installs its updates, restarts its stale services and reboots it. See DESIGN.md.
+// Package updates reports what a machine needs, installs its updates, restarts its stale services and reboots it. See
+// DESIGN.md.
 package updates
 
 import (
@@ -124,7 +125,12 @@ func (m *Machine) refresh(ctx context.Context) {
 
 // list reads the updates of packages.
 func (m *Machine) list(ctx context.Context, declared packages.Declared) {
-	m.doc = patch.Updates{Manager: m.packages.Provider(ctx).Name, Refreshed: m.index.Refreshed, Error: m.index.Error, Packages: []patch.Update{}}
+	m.doc = patch.Updates{
+		Manager:   m.packages.Provider(ctx).Name,
+		Refreshed: m.index.Refreshed,
+		Error:     m.index.Error,
+		Packages:  []patch.Update{},
+	}
 	if m.index.Refreshed.IsZero() {
 		m.doc.Error = cmp.Or(m.doc.Error, "the agent has not refreshed the package index yet")
 		return
@@ -137,9 +143,11 @@ func (m *Machine) list(ctx context.Context, declared packages.Declared) {
 	m.doc.Packages = append(m.doc.Packages, all...)
 }
 
-// readStamp returns a string that changes with the installed packages, their holds, apt's index and the marks for a reboot.
+// readStamp returns a string that changes with the installed packages, their holds, apt's index and the marks for a
+// reboot.
 func (m *Machine) readStamp(declared packages.Declared) string {
-	stamp, err := pkgmgr.Stamp(m.sys, append(pkgmgr.RPMFiles(), pkgmgr.DpkgStatus, "/var/lib/apt/lists", "/etc/dnf/dnf.conf", "/etc/zypp/locks")...)
+	stamp, err := pkgmgr.Stamp(m.sys,
+		append(pkgmgr.RPMFiles(), pkgmgr.DpkgStatus, "/var/lib/apt/lists", "/etc/dnf/dnf.conf", "/etc/zypp/locks")...)
 	return fmt.Sprintf("%s %v %s %s", stamp, err, declared, markedReasons(os.DirFS("/")))
 }
 
@@ -152,13 +160,18 @@ func (m *Machine) rescan() {
 
 var urls = regexp.MustCompile(`(\w+://)(?:[^/\s]*@)?([^/\s?]*)\S*`)
 
-// publicText returns an error as one short line. It keeps only the host of a URL, whose other parts may have a password or a token.
+// publicText returns an error as one short line. It keeps only the host of a URL, whose other parts may have a password
+// or a token.
 func publicText(err error) string {
-	text := strings.Join(strings.FieldsFunc(urls.ReplaceAllString(err.Error(), "$1$2"), func(r rune) bool { return unicode.IsSpace(r) || unicode.IsControl(r) }), " ")
+	text := strings.Join(strings.FieldsFunc(urls.ReplaceAllString(err.Error(), "$1$2"), func(r rune) bool {
+		return unicode.IsSpace(r) || unicode.IsControl(r)
+	}), " ")
 	return strings.ToValidUTF8(text[:min(len(text), patch.MaxText)], "")
 }
 
 // Upgrade installs updates, as packages.Collection.Upgrade does.
-func (m *Machine) Upgrade(ctx context.Context, wanted []patch.Upgrade, begin func([]patch.Upgrade) error) ([]patch.Upgrade, error) {
+func (m *Machine) Upgrade(
+	ctx context.Context, wanted []patch.Upgrade, begin func([]patch.Upgrade) error,
+) ([]patch.Upgrade, error) {
 	return m.packages.Upgrade(ctx, wanted, m.declared(), begin)
 }

@@ -94,7 +94,8 @@ func (b *Binary) Stage(data []byte, trial time.Duration) error {
 	}
 	if err != nil {
 		b.deleteStaged()
-		return fmt.Errorf("it cannot be stored; make %s writable and free space there, or upgrade the package: %w", filepath.Dir(b.path), err)
+		return fmt.Errorf("it cannot be stored; make %s writable and free space there, or upgrade the package: %w",
+			filepath.Dir(b.path), err)
 	}
 	return nil
 }
@@ -159,13 +160,15 @@ func (b *Binary) try(ctx context.Context, log io.Writer) error {
 func (b *Binary) install() error {
 	self, _ := os.Stat(running)
 	if installed, err := os.Stat(b.path); err != nil || !os.SameFile(self, installed) {
-		return fmt.Errorf("%s was replaced or removed since the agent started; restart the agent, then order the upgrade again", b.path)
+		return fmt.Errorf(
+			"%s was replaced or removed since the agent started; restart the agent, then order the upgrade again", b.path)
 	}
 	if err := os.Rename(b.staged(), b.path); err != nil {
 		return fmt.Errorf("it cannot replace the old binary: %w", err)
 	}
 	_ = atomicfile.SyncDir(filepath.Dir(b.path)) // at worst, a power failure brings the old binary back
-	return fmt.Errorf("it was installed but not started; restart the agent: %w", syscall.Exec(b.path, os.Args, os.Environ()))
+	return fmt.Errorf("it was installed but not started; restart the agent: %w",
+		syscall.Exec(b.path, os.Args, os.Environ()))
 }
 
 // excerpt keeps the beginning of an output, where a panic has its cause, and the end, where a log has it.

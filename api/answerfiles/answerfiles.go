@@ -15,8 +15,13 @@ var templates embed.FS
 // Of returns the answer file of a flavor and the parameters that it uses, or nil for an unknown flavor.
 func Of(flavor string) (content []byte, used []model.Parameter) {
 	name := map[string]string{
-		"centos": "kickstart", "fedora": "kickstart", "debian": "preseed.cfg", "opensuse": "autoinst.xml",
-		"ubuntu": "autoinstall.yaml", "cloud-init": "cloud-init.yaml", "windows": "windows.ps1",
+		"centos":     "kickstart",
+		"fedora":     "kickstart",
+		"debian":     "preseed.cfg",
+		"opensuse":   "autoinst.xml",
+		"ubuntu":     "autoinstall.yaml",
+		"cloud-init": "cloud-init.yaml",
+		"windows":    "windows.ps1",
 	}[flavor]
 	content, err := templates.ReadFile("templates/" + name + ".fmt")
 	if err != nil {
@@ -53,8 +58,10 @@ func parameters() []model.Parameter {
 		parameter("install_locale", "Locale", "en_US.UTF-8", word, "Language and encoding of the system"),
 		parameter("install_keyboard", "Keyboard", "us", word, "Layout of the keyboard"),
 		parameter("install_timezone", "Time zone", "UTC", word, "Such as Europe/Brussels"),
-		parameter("root_password_hash", "Hash of the root password", "", hash, "As openssl passwd -6 prints it; without it, root has no password login"),
+		parameter("root_password_hash", "Hash of the root password", "", hash,
+			"As openssl passwd -6 prints it; without it, root has no password login"),
 		parameter("root_ssh_keys", "SSH keys of root", "", keys, "Public keys, one on each line, without quotes"),
-		parameter("administrator_password", "Password of the administrator", "", text, "In ASCII, without ' < >; without it, the account stays as the image has it"),
+		parameter("administrator_password", "Password of the administrator", "", text,
+			"In ASCII, without ' < >; without it, the account stays as the image has it"),
 	}
 }

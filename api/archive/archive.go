@@ -107,7 +107,12 @@ func NewWriter(w io.Writer, m Manifest, now time.Time) (*Writer, error) {
 	if err != nil {
 		return nil, fmt.Errorf("pack the archive: %w", err)
 	}
-	out := &Writer{zip: zip, tar: tar.NewWriter(zip), time: now.Truncate(time.Second), counter: counter{list: sha256.New()}}
+	out := &Writer{
+		zip:     zip,
+		tar:     tar.NewWriter(zip),
+		time:    now.Truncate(time.Second),
+		counter: counter{list: sha256.New()},
+	}
 	m.Format = Format
 	m.Version = Version
 	m.Time = model.FormatTime(now)
@@ -145,10 +150,17 @@ func Indent(doc any) ([]byte, error) {
 // File writes a file. Error: TooLarge.
 func (w *Writer) File(name string, content []byte) error {
 	if limit := limitOf(name); len(content) > limit {
-		return model.Errorf(model.TooLarge, "%s has %d bytes, more than the %d that an archive takes: make it smaller", name, len(content), limit)
+		return model.Errorf(model.TooLarge, "%s has %d bytes, more than the %d that an archive takes: make it smaller",
+			name, len(content), limit)
 	}
 	w.add(name, content)
-	err := w.tar.WriteHeader(&tar.Header{Typeflag: tar.TypeReg, Name: name, Size: int64(len(content)), Mode: 0o600, ModTime: w.time})
+	err := w.tar.WriteHeader(&tar.Header{
+		Typeflag: tar.TypeReg,
+		Name:     name,
+		Size:     int64(len(content)),
+		Mode:     0o600,
+		ModTime:  w.time,
+	})
 	if err == nil {
 		_, err = w.tar.Write(content)
 	}
@@ -160,7 +172,12 @@ func (w *Writer) File(name string, content []byte) error {
 
 // Folder writes a folder. An empty folder means that there are no objects of this type.
 func (w *Writer) Folder(name string) error {
-	if err := w.tar.WriteHeader(&tar.Header{Typeflag: tar.TypeDir, Name: name + "/", Mode: 0o700, ModTime: w.time}); err != nil {
+	if err := w.tar.WriteHeader(&tar.Header{
+		Typeflag: tar.TypeDir,
+		Name:     name + "/",
+		Mode:     0o700,
+		ModTime:  w.time,
+	}); err != nil {
 		return fmt.Errorf("write %s: %w", name, err)
 	}
 	return nil
@@ -177,8 +194,8 @@ func (w *Writer) Close() error {
 	return nil
 }
 
-// Reader reads the files of an archive, and checks the limits and the checksum, but not the content of files. It is not safe for
-// concurrent use.
+// Reader reads the files of an archive, and checks the limits and the checksum, but not the content of files. It is not
+// safe for concurrent use.
 type Reader struct {
 	Manifest       Manifest
 	zip            *zstd.Decoder
@@ -198,9 +215,14 @@ func (t tap) Write(p []byte) (int, error) { return len(p), t(int64(len(p))) }
 // NewReader reads the manifest. The caller must close the reader. Error: Invalid (no archive, or another version).
 func NewReader(r io.Reader) (*Reader, error) {
 	out := &Reader{counter: counter{list: sha256.New()}}
-	sent := io.TeeReader(r, tap(func(n int64) error { out.sent += n; return nil }))
+	sent := io.TeeReader(r, tap(func(n int64) error {
+		out.sent += n
+		return nil
+	}))
 	var err error
-	if out.zip, err = zstd.NewReader(sent, zstd.WithDecoderConcurrency(1), zstd.WithDecoderMaxMemory(64<<20), zstd.WithDecoderMaxWindow(32<<20)); err != nil {
+	out.zip, err = zstd.NewReader(sent, zstd.WithDecoderConcurrency(1),
+		zstd.WithDecoderMaxMemory(64<<20), zstd.WithDecoderMaxWindow(32<<20))
+	if err != nil {
 		return nil, fmt.Errorf("unpack the archive: %w", err)
 	}
 	out.tar = tar.NewReader(io.TeeReader(out.zip, tap(out.Unpacked)))
@@ -218,7 +240,8 @@ func (r *Reader) Unpacked(n int64) error {
 		return model.Errorf(model.TooLarge, "the archive unpacks to more than %d bytes", int64(maxBytes))
 	}
 	if r.unpacked > freeBytes+maxRatio*r.sent {
-		return model.Errorf(model.TooLarge, "%d bytes of the archive unpack to %d, more than %d times as many", r.sent, r.unpacked, maxRatio)
+		return model.Errorf(model.TooLarge, "%d bytes of the archive unpack to %d, more than %d times as many",
+			r.sent, r.unpacked, maxRatio)
 	}
 	return nil
 }
@@ -232,16 +255,19 @@ func (r *Reader) manifest() error {
 		return err
 	}
 	if err := json.Unmarshal(f.Content, &r.Manifest); f.Name != ManifestFile || err != nil || r.Manifest.Format != Format {
-		return model.Errorf(model.Invalid, "this is no archive of an organization: it does not begin with a %s of format %q", ManifestFile, Format)
+		return model.Errorf(model.Invalid, "this is no archive of an organization: it does not begin with a %s of format %q",
+			ManifestFile, Format)
 	}
 	if r.Manifest.Version != Version {
-		return model.Errorf(model.Invalid, "the archive has version %d of the format, and this program reads version %d: export it again, or update", r.Manifest.Version, Version)
+		return model.Errorf(model.Invalid,
+			"the archive has version %d of the format, and this program reads version %d: export it again, or update",
+			r.Manifest.Version, Version)
 	}
 	return nil
 }
 
-// Next returns the next file, or io.EOF after the last file, if the checksum is right and nothing follows it. Errors: Invalid,
-// with the name of the file; TooLarge.
+// Next returns the next file, or io.EOF after the last file, if the checksum is right and nothing follows it. Errors:
+// Invalid, with the name of the file; TooLarge.
 func (r *Reader) Next() (*File, error) {
 	for {
 		head, err := r.tar.Next()
@@ -260,8 +286,10 @@ func (r *Reader) Next() (*File, error) {
 		case head.Typeflag == tar.TypeDir:
 			continue
 		case head.Typeflag != tar.TypeReg:
-			return nil, model.Errorf(model.Invalid, "%s is a link or a device: an archive holds plain files and folders only", name)
-		case head.PAXRecords["GNU.sparse.major"]+head.PAXRecords["GNU.sparse.map"] != "": // its holes would not count as unpacked
+			return nil, model.Errorf(model.Invalid, "%s is a link or a device: an archive holds plain files and folders only",
+				name)
+		case head.PAXRecords["GNU.sparse.major"]+head.PAXRecords["GNU.sparse.map"] != "":
+			// Its holes would not count as unpacked.
 			return nil, model.Errorf(model.Invalid, "%s is a sparse file: pack it without the option --sparse", name)
 		}
 		return r.file(name, head.Size)
@@ -271,7 +299,8 @@ func (r *Reader) Next() (*File, error) {
 func (r *Reader) file(name string, size int64) (*File, error) {
 	limit := limitOf(name)
 	if size > int64(limit) || r.files > maxFiles {
-		return nil, model.Errorf(model.TooLarge, "%s has %d bytes, more than %d, or there are more than %d files", name, size, limit, maxFiles)
+		return nil, model.Errorf(model.TooLarge, "%s has %d bytes, more than %d, or there are more than %d files",
+			name, size, limit, maxFiles)
 	}
 	content, err := io.ReadAll(r.tar)
 	if err != nil {
@@ -285,7 +314,8 @@ func (r *Reader) file(name string, size int64) (*File, error) {
 	r.done = true
 	var want checksum
 	if err := json.Unmarshal(content, &want); err != nil || want.Files != r.files {
-		return nil, model.Errorf(model.Invalid, "the archive should have %d files, but has %d: something is missing or was added", want.Files, r.files)
+		return nil, model.Errorf(model.Invalid,
+			"the archive should have %d files, but has %d: something is missing or was added", want.Files, r.files)
 	}
 	if want != r.sum() {
 		return nil, model.Errorf(model.Invalid, "the checksum is wrong: the archive was damaged or changed")
@@ -309,5 +339,9 @@ func (r *Reader) ended(err error) error {
 	case errors.Is(err, zstd.ErrDecoderSizeExceeded), errors.Is(err, zstd.ErrWindowSizeExceeded):
 		return model.Errorf(model.TooLarge, "unpacking the archive needs too much memory")
 	}
-	return &model.Error{Code: model.Invalid, Messages: []string{fmt.Sprintf("the archive cannot be unpacked after %q: %s", r.last, err)}, Err: err}
+	return &model.Error{
+		Code:     model.Invalid,
+		Messages: []string{fmt.Sprintf("the archive cannot be unpacked after %q: %s", r.last, err)},
+		Err:      err,
+	}
 }

@@ -97,37 +97,75 @@ func raw(t testing.TB, heads ...tar.Header) []byte {
 
 func TestReaderRefusesHostileArchives(t *testing.T) {
 	good := pack(t, "definition.json", `{"name": "acme"}`, "applications/a/definition.json", strings.Repeat("x", 10_000))
-	if files, err := unpack(good); err != nil || len(files) != 2 || files[0].Name != "definition.json" || len(files[1].Content) != 10_000 {
+	if files, err := unpack(good); err != nil || len(files) != 2 ||
+		files[0].Name != "definition.json" || len(files[1].Content) != 10_000 {
 		t.Fatalf("a right archive: %v %v", files, err)
 	}
 	plain := decompress(t, good)
-	sparse := raw(t, tar.Header{Name: "thumb", Typeflag: tar.TypeReg, PAXRecords: map[string]string{"GNU_sparse.map": "0,0", "GNU_sparse.numblocks": "1", "GNU_sparse.size": "8388608"}})
-	sparse = compress(t, bytes.ReplaceAll(decompress(t, sparse), []byte("GNU_sparse"), []byte("GNU.sparse"))) // the writer refuses these names
+	sparse := raw(t, tar.Header{
+		Name:       "thumb",
+		Typeflag:   tar.TypeReg,
+		PAXRecords: map[string]string{"GNU_sparse.map": "0,0", "GNU_sparse.numblocks": "1", "GNU_sparse.size": "8388608"},
+	})
+	// The writer refuses these names.
+	sparse = compress(t, bytes.ReplaceAll(decompress(t, sparse), []byte("GNU_sparse"), []byte("GNU.sparse")))
 	change := func(old, now string) []byte { return compress(t, bytes.Replace(plain, []byte(old), []byte(now), 1)) }
 	for name, c := range map[string]struct {
 		file []byte
 		code model.Code
 		want string
 	}{
-		"empty":               {nil, model.Invalid, "it is incomplete"},
-		"another file":        {[]byte("PK\x03\x04 something else"), model.Invalid, "cannot be unpacked"},
-		"cut in the middle":   {good[:len(good)/2], model.Invalid, "archive"},
-		"a byte short":        {good[:len(good)-1], model.Invalid, "archive"},
-		"without its end":     {compress(t, plain[:bytes.Index(plain, []byte(ChecksumFile))/512*512]), model.Invalid, `ends after "applications/a/definition.json", before checksum.json`},
-		"a byte changed":      {change("xxx", "xyx"), model.Invalid, "checksum is wrong"},
-		"a file renamed":      {change("definition.json", "definition.jsom"), model.Invalid, "archive"},
-		"another count":       {change(`"files": 3`, `"files": 4`), model.Invalid, "something is missing"},
-		"goes on":             {append(bytes.Clone(good), compress(t, []byte("more"))...), model.Invalid, "data after the end"},
-		"another format":      {change("muster-organ", "master-organ"), model.Invalid, "no archive of an organization"},
-		"another version":     {change(`"version": 1`, `"version": 2`), model.Invalid, "reads version 1"},
-		"a symbolic link":     {raw(t, tar.Header{Name: "definition.json", Typeflag: tar.TypeSymlink, Linkname: "/etc/passwd"}), model.Invalid, "definition.json is a link or a device"},
-		"a hard link":         {raw(t, tar.Header{Name: "definition.json", Typeflag: tar.TypeLink, Linkname: ManifestFile}), model.Invalid, "is a link"},
-		"a device":            {raw(t, tar.Header{Name: "thumb", Typeflag: tar.TypeChar}), model.Invalid, "a device"},
-		"a sparse file":       {sparse, model.Invalid, "thumb is a sparse file"},
-		"a path that climbs":  {raw(t, tar.Header{Name: "../definition.json", Typeflag: tar.TypeReg}), model.Invalid, "not a path inside the folder"},
-		"an absolute path":    {raw(t, tar.Header{Name: "/etc/passwd", Typeflag: tar.TypeReg}), model.Invalid, "not a path inside the folder"},
-		"a folder that leads": {raw(t, tar.Header{Name: "a/../../b/", Typeflag: tar.TypeDir}), model.Invalid, "not a path inside the folder"},
-		"a huge file":         {raw(t, tar.Header{Name: "definition.json", Typeflag: tar.TypeReg, Size: 1 << 40}), model.TooLarge, "definition.json has 1099511627776 bytes"},
+		"empty":             {nil, model.Invalid, "it is incomplete"},
+		"another file":      {[]byte("PK\x03\x04 something else"), model.Invalid, "cannot be unpacked"},
+		"cut in the middle": {good[:len(good)/2], model.Invalid, "archive"},
+		"a byte short":      {good[:len(good)-1], model.Invalid, "archive"},
+		"without its end": {
+			compress(t, plain[:bytes.Index(plain, []byte(ChecksumFile))/512*512]),
+			model.Invalid,
+			`ends after "applications/a/definition.json", before checksum.json`,
+		},
+		"a byte changed": {change("xxx", "xyx"), model.Invalid, "checksum is wrong"},
+		"a file renamed": {change("definition.json", "definition.jsom"), model.Invalid, "archive"},
+		"another count":  {change(`"files": 3`, `"files": 4`), model.Invalid, "something is missing"},
+		"goes on": {
+			append(bytes.Clone(good), compress(t, []byte("more"))...),
+			model.Invalid,
+			"data after the end",
+		},
+		"another format":  {change("muster-organ", "master-organ"), model.Invalid, "no archive of an organization"},
+		"another version": {change(`"version": 1`, `"version": 2`), model.Invalid, "reads version 1"},
+		"a symbolic link": {
+			raw(t, tar.Header{Name: "definition.json", Typeflag: tar.TypeSymlink, Linkname: "/etc/passwd"}),
+			model.Invalid,
+			"definition.json is a link or a device",
+		},
+		"a hard link": {
+			raw(t, tar.Header{Name: "definition.json", Typeflag: tar.TypeLink, Linkname: ManifestFile}),
+			model.Invalid,
+			"is a link",
+		},
+		"a device":      {raw(t, tar.Header{Name: "thumb", Typeflag: tar.TypeChar}), model.Invalid, "a device"},
+		"a sparse file": {sparse, model.Invalid, "thumb is a sparse file"},
+		"a path that climbs": {
+			raw(t, tar.Header{Name: "../definition.json", Typeflag: tar.TypeReg}),
+			model.Invalid,
+			"not a path inside the folder",
+		},
+		"an absolute path": {
+			raw(t, tar.Header{Name: "/etc/passwd", Typeflag: tar.TypeReg}),
+			model.Invalid,
+			"not a path inside the folder",
+		},
+		"a folder that leads": {
+			raw(t, tar.Header{Name: "a/../../b/", Typeflag: tar.TypeDir}),
+			model.Invalid,
+			"not a path inside the folder",
+		},
+		"a huge file": {
+			raw(t, tar.Header{Name: "definition.json", Typeflag: tar.TypeReg, Size: 1 << 40}),
+			model.TooLarge,
+			"definition.json has 1099511627776 bytes",
+		},
 	} {
 		t.Run(name, func(t *testing.T) {
 			_, err := unpack(c.file)
@@ -157,8 +195,13 @@ func TestReaderLimitsUnpackedSize(t *testing.T) {
 func TestLayoutFindsDocuments(t *testing.T) {
 	l := NewLayout()
 	for file, want := range map[string]string{
-		"environments/Dev/definition.json": "environment", "applications/a/definition.json": "application", "webhooks/w/definition.json": "webhook",
-		"environments/definition.json": "", "environments/Dev/hosts/h/definition.json": "", "users/u/definition.json": "", "applications/a.json": "",
+		"environments/Dev/definition.json":         "environment",
+		"applications/a/definition.json":           "application",
+		"webhooks/w/definition.json":               "webhook",
+		"environments/definition.json":             "",
+		"environments/Dev/hosts/h/definition.json": "",
+		"users/u/definition.json":                  "",
+		"applications/a.json":                      "",
 	} {
 		if got, ok := l.Find(l.Organization(), file); got.Name != want || ok != (want != "") {
 			t.Errorf("%s is of type %q, want %q", file, got.Name, want)

@@ -60,8 +60,8 @@ func Paths(t model.Type, owner, name string) (file, home string) {
 	return path.Join(home, Definition), home
 }
 
-// Find returns the type of the object that a file describes. The path is relative to the folder of the object's owner. It returns
-// false for other files.
+// Find returns the type of the object that a file describes. The path is relative to the folder of the object's owner.
+// It returns false for other files.
 func (l Layout) Find(owner model.Type, file string) (model.Type, bool) {
 	for _, t := range l.Children(owner) {
 		pattern := t.Path + "/*/" + Definition
@@ -81,7 +81,8 @@ func (l Layout) Find(owner model.Type, file string) (model.Type, bool) {
 // IsDocument reports whether a file is the document of an object.
 func IsDocument(file string) bool {
 	content, _ := path.Match("*/*/"+FilesFolder+"/*", file)
-	return !content && !isTree(file) && strings.HasSuffix(file, ".json") && !slices.Contains([]string{GroupsFile, QuotaFile}, path.Base(file))
+	return !content && !isTree(file) && strings.HasSuffix(file, ".json") &&
+		!slices.Contains([]string{GroupsFile, QuotaFile}, path.Base(file))
 }
 
 // isTree reports whether a file is the archive of a tree.
@@ -98,8 +99,8 @@ func HasGroups(t model.Type) bool {
 // maxFileName is the longest file name in bytes.
 const maxFileName = 255
 
-// FileName returns the file or folder name of an object on this system: its name and the ending. Names that the system does not
-// allow are escaped with %, which no object name contains.
+// FileName returns the file or folder name of an object on this system: its name and the ending. Names that the system
+// does not allow are escaped with %, which no object name contains.
 func FileName(name, ending string) string { return fileNameOn(runtime.GOOS, name, ending) }
 
 func fileNameOn(system, name, ending string) string {
@@ -128,7 +129,8 @@ func windowsName(name string) string {
 	base, _, _ := strings.Cut(strings.ToUpper(out), ".")
 	base = strings.TrimRight(base, " ")
 	if slices.Contains([]string{"CON", "PRN", "AUX", "NUL"}, base) ||
-		(len(base) == 4 && (strings.HasPrefix(base, "COM") || strings.HasPrefix(base, "LPT")) && base[3] >= '0' && base[3] <= '9') {
+		(len(base) == 4 && (strings.HasPrefix(base, "COM") || strings.HasPrefix(base, "LPT")) &&
+			base[3] >= '0' && base[3] <= '9') {
 		return fmt.Sprintf("%%%02X%s", out[0], out[1:])
 	}
 	return out

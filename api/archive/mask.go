@@ -13,8 +13,8 @@ import (
 // Mask replaces a secret in a document (docs/reference/api-contract.md, section 1.3).
 const Mask = "********"
 
-// MaskedFields returns the paths of masked secrets in a value: "token", "settings/port", "headers/Authorization". at is the path
-// of the value itself.
+// MaskedFields returns the paths of masked secrets in a value: "token", "settings/port", "headers/Authorization". at is
+// the path of the value itself.
 func MaskedFields(at string, v any) (names []string) {
 	switch v := v.(type) {
 	case string:
@@ -84,14 +84,17 @@ func RenameOrganization(t model.Type, doc *ordered.Object, from, to string) {
 	}
 }
 
-// Pause changes a new document so that a job, webhook or notification channel does nothing until it is updated. It reports whether it would
-// have acted.
+// Pause changes a new document so that a job, webhook or notification channel does nothing until it is updated. It
+// reports whether it would have acted.
 func Pause(t model.Type, doc *ordered.Object) bool {
 	field := "paused"
 	paused := any(true)
 	events, _ := doc.Get("events").([]any)
 	views, _ := doc.Get("notifiableViews").([]any)
-	active := func(v any) bool { o, ok := v.(*ordered.Object); return ok && o.Get("active") == true }
+	active := func(v any) bool {
+		o, ok := v.(*ordered.Object)
+		return ok && o.Get("active") == true
+	}
 	switch {
 	case t.Name == "job":
 		field = "enabled"

@@ -40,8 +40,8 @@ func (p Proxies) Trusts(a netip.Addr) bool {
 	return false
 }
 
-// Client returns the address that a request comes from, or the zero value if it is invalid. X-Forwarded-For is read from its end,
-// as each proxy adds the address of its client, and only as far as trusted proxies wrote it.
+// Client returns the address that a request comes from, or the zero value if it is invalid. X-Forwarded-For is read
+// from its end, as each proxy adds the address of its client, and only as far as trusted proxies wrote it.
 func (p Proxies) Client(r *http.Request) netip.Addr {
 	ap, err := netip.ParseAddrPort(r.RemoteAddr)
 	if err != nil {

@@ -12,8 +12,9 @@ import (
 	"github.com/muster-hq/muster/fsm/model"
 )
 
-// Credentials are the credentials in a request: the token of an application key, the JWT of a session, or a user and password.
-// Users has one entry per possible encoding of the Basic header, since the published client uses Latin-1 and others UTF-8.
+// Credentials are the credentials in a request: the token of an application key, the JWT of a session, or a user and
+// password. Users has one entry per possible encoding of the Basic header, since the published client uses Latin-1 and
+// others UTF-8.
 type Credentials struct {
 	Token  string
 	JWT    string
@@ -27,8 +28,9 @@ type Login struct{ User, Password string }
 // maxCredential is the largest credential in bytes, since an unknown caller can make this server hash it.
 const maxCredential = 1024
 
-// FromRequest reads the credentials of a request. A token takes precedence over a JWT, a JWT over user and password, and all of
-// them over the cookie with this name. The errors have code Unauthenticated and do not quote the credentials.
+// FromRequest reads the credentials of a request. A token takes precedence over a JWT, a JWT over user and password,
+// and all of them over the cookie with this name. The errors have code Unauthenticated and do not quote the
+// credentials.
 func FromRequest(h http.Header, cookie string) (Credentials, error) {
 	value := h.Get("Authorization")
 	scheme, encoded, _ := strings.Cut(value, " ")
@@ -49,14 +51,17 @@ func FromRequest(h http.Header, cookie string) (Credentials, error) {
 		if c, err := (&http.Request{Header: h}).Cookie(cookie); err == nil && c.Value != "" {
 			return Credentials{JWT: c.Value, Cookie: true}, nil
 		}
-		return Credentials{}, model.Errorf(model.Unauthenticated, "credentials are needed: send a user and password (Basic), or the token of an application key (Bearer)")
+		return Credentials{}, model.Errorf(model.Unauthenticated,
+			"credentials are needed: send a user and password (Basic), or the token of an application key (Bearer)")
 	}
 	if !strings.EqualFold(scheme, "Basic") {
-		return Credentials{}, model.Errorf(model.Unauthenticated, "the Authorization header must be Basic, or Bearer with the token of an application key")
+		return Credentials{}, model.Errorf(model.Unauthenticated,
+			"the Authorization header must be Basic, or Bearer with the token of an application key")
 	}
 	raw, err := base64.StdEncoding.DecodeString(strings.TrimSpace(encoded))
 	if err != nil || len(raw) > maxCredential {
-		return Credentials{}, model.Errorf(model.Unauthenticated, "the Authorization header is not Basic and base64 of user:password")
+		return Credentials{}, model.Errorf(model.Unauthenticated,
+			"the Authorization header is not Basic and base64 of user:password")
 	}
 	c := Credentials{}
 	if utf8.Valid(raw) {
@@ -66,7 +71,8 @@ func FromRequest(h http.Header, cookie string) (Credentials, error) {
 		c.add(latin)
 	}
 	if len(c.Users) == 0 {
-		return Credentials{}, model.Errorf(model.Unauthenticated, "the Authorization header holds no colon between user and password")
+		return Credentials{}, model.Errorf(model.Unauthenticated,
+			"the Authorization header holds no colon between user and password")
 	}
 	return c, nil
 }

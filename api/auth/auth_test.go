@@ -50,8 +50,8 @@ func TestDamagedHashMatchesNothing(t *testing.T) {
 	}
 }
 
-// bytesOf returns how much memory f allocated. Argon2 allocates much, so this shows whether a password was hashed, and at what
-// cost, also on a busy machine.
+// bytesOf returns how much memory f allocated. Argon2 allocates much, so this shows whether a password was hashed, and
+// at what cost, also on a busy machine.
 func bytesOf(f func()) uint64 {
 	var before, after runtime.MemStats
 	runtime.ReadMemStats(&before)
@@ -171,10 +171,15 @@ func TestFromRequest(t *testing.T) {
 		t.Errorf("a cookie beside a password: %+v, %v", c, err)
 	}
 	for name, h := range map[string]http.Header{
-		"none": header(), "empty bearer": header("Authorization", "Bearer  ", "Cookie", "s=k"), "digest": header("Authorization", "Digest x"),
-		"huge bearer": header("Authorization", "Bearer "+strings.Repeat("x", 5000)), "not base64": header("Authorization", "Basic ***"),
-		"no colon": header("Authorization", basic("anna")), "another cookie": header("Cookie", "x=y"),
-		"huge": header("Authorization", basic(strings.Repeat("x", 5000)+":y")), "huge key": header("X-ComodIT-AppKey", strings.Repeat("x", 5000)),
+		"none":           header(),
+		"empty bearer":   header("Authorization", "Bearer  ", "Cookie", "s=k"),
+		"digest":         header("Authorization", "Digest x"),
+		"huge bearer":    header("Authorization", "Bearer "+strings.Repeat("x", 5000)),
+		"not base64":     header("Authorization", "Basic ***"),
+		"no colon":       header("Authorization", basic("anna")),
+		"another cookie": header("Cookie", "x=y"),
+		"huge":           header("Authorization", basic(strings.Repeat("x", 5000)+":y")),
+		"huge key":       header("X-ComodIT-AppKey", strings.Repeat("x", 5000)),
 	} {
 		if _, err := auth.FromRequest(h, "s"); model.CodeOf(err) != model.Unauthenticated {
 			t.Errorf("%s: %v", name, err)
@@ -185,7 +190,14 @@ func TestFromRequest(t *testing.T) {
 func TestRoles(t *testing.T) {
 	may := func(r auth.Role) string {
 		s := ""
-		for a, letter := range map[auth.Action]string{auth.SeeName: "e", auth.Read: "r", auth.Design: "d", auth.Operate: "o", auth.ReadSecret: "s", auth.Manage: "m"} {
+		for a, letter := range map[auth.Action]string{
+			auth.SeeName:    "e",
+			auth.Read:       "r",
+			auth.Design:     "d",
+			auth.Operate:    "o",
+			auth.ReadSecret: "s",
+			auth.Manage:     "m",
+		} {
 			if r.May(a) {
 				s += letter
 			}
@@ -239,8 +251,8 @@ func FuzzFromRequest(f *testing.F) {
 	})
 }
 
-// TestPasswordsOfOneAddressDoNotDelayOthers lets one address send many passwords, and checks how many of them are hashed before one from
-// elsewhere.
+// TestPasswordsOfOneAddressDoNotDelayOthers lets one address send many passwords, and checks how many of them are
+// hashed before one from elsewhere.
 func TestPasswordsOfOneAddressDoNotDelayOthers(t *testing.T) {
 	p := auth.NewPasswords(auth.Hasher{}, limits.Limits{Passwords: 1, PasswordsWaiting: 50}, nil)
 	g := auth.NewGuard()

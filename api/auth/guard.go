@@ -59,8 +59,8 @@ type failures struct {
 // free reports whether another attempt may run beside those that are running.
 func (f *failures) free(c counter) bool { return f.running < max(c.free-f.count, 1) }
 
-// Guard delays callers that guess credentials, by account and by address. It keeps a limited number of entries in this node's
-// memory. It is safe for concurrent use.
+// Guard delays callers that guess credentials, by account and by address. It keeps a limited number of entries in this
+// node's memory. It is safe for concurrent use.
 type Guard struct {
 	mu     sync.Mutex
 	failed *simplelru.LRU[[sha256.Size]byte, *failures]
@@ -90,18 +90,19 @@ type DelayError struct{ After time.Duration }
 
 // Error says when to try again.
 func (e *DelayError) Error() string {
-	return fmt.Sprintf("too many attempts failed or are running: try again in %s", max(e.After.Round(time.Second), time.Second))
+	return fmt.Sprintf("too many attempts failed or are running: try again in %s",
+		max(e.After.Round(time.Second), time.Second))
 }
 
 func ofAddress(from netip.Addr) counter {
 	return newCounter(10, 10*time.Second, "address", limits.Network(from))
 }
 
-// BeginAttempt waits until an attempt for an account from an address may be checked. No more attempts run at once than may fail
-// without a delay. The caller ends the attempt with Done or Cancel. Errors: *DelayError, or that of ctx.
+// BeginAttempt waits until an attempt for an account from an address may be checked. No more attempts run at once than
+// may fail without a delay. The caller ends the attempt with Done or Cancel. Errors: *DelayError, or that of ctx.
 //
-// A caller that logged in from the same address before is delayed only by failures of that pair, so that others cannot lock out
-// the owner of an account.
+// A caller that logged in from the same address before is delayed only by failures of that pair, so that others cannot
+// lock out the owner of an account.
 func (g *Guard) BeginAttempt(ctx context.Context, account string, from netip.Addr) (*Attempt, error) {
 	pair := newCounter(10, time.Second, "pair", account, limits.Network(from))
 	a := &Attempt{g: g, pair: &pair, counters: []counter{pair}, known: g.isKnown(pair), from: from}
@@ -111,7 +112,8 @@ func (g *Guard) BeginAttempt(ctx context.Context, account string, from netip.Add
 	return a, g.wait(ctx, a)
 }
 
-// BeginCodeAttempt is BeginAttempt for a one-time code. Known addresses have no advantage, since the password is already known.
+// BeginCodeAttempt is BeginAttempt for a one-time code. Known addresses have no advantage, since the password is
+// already known.
 func (g *Guard) BeginCodeAttempt(ctx context.Context, account string) (*Attempt, error) {
 	a := &Attempt{g: g, counters: []counter{newCounter(5, 30*time.Second, "code", account)}}
 	return a, g.wait(ctx, a)
@@ -163,8 +165,8 @@ func (g *Guard) wait(ctx context.Context, a *Attempt) error {
 	}
 }
 
-// start begins the attempt if it may run now. Otherwise it returns the counter whose attempts must end first, with a channel that is
-// closed when one does, or how long to wait.
+// start begins the attempt if it may run now. Otherwise it returns the counter whose attempts must end first, with a
+// channel that is closed when one does, or how long to wait.
 func (g *Guard) start(a *Attempt) (busy *failures, changed <-chan struct{}, after time.Duration, err error) {
 	g.mu.Lock()
 	defer g.mu.Unlock()
@@ -211,8 +213,8 @@ func (g *Guard) of(c counter, now time.Time) *failures {
 // Cancel ends the attempt without a result. It does nothing after Done.
 func (a *Attempt) Cancel() { a.end(func(*failures, counter, time.Time) {}) }
 
-// Done reports whether the credentials were right. If so, the account is known at the address from then on. Failures from other
-// addresses remain counted.
+// Done reports whether the credentials were right. If so, the account is known at the address from then on. Failures
+// from other addresses remain counted.
 func (a *Attempt) Done(right bool) {
 	a.end(func(f *failures, c counter, now time.Time) {
 		switch {

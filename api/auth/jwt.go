@@ -21,16 +21,20 @@ const maxToken = 4096
 // KeyFinder finds a login key by its id; false if it does not exist, or no longer does.
 type KeyFinder func(id string) (model.LoginKey, bool)
 
-// SessionToken returns the token of a session: a JWT with the session's id only, since the rights are looked up at each request.
+// SessionToken returns the token of a session: a JWT with the session's id only, since the rights are looked up at each
+// request.
 func SessionToken(key model.LoginKey, s *model.SessionRow) (string, error) {
 	return sign(key, jwt.RegisteredClaims{
-		Audience: jwt.ClaimStrings{audienceSession}, Subject: s.UserID, ID: s.ID,
-		IssuedAt: jwt.NewNumericDate(s.Created), ExpiresAt: jwt.NewNumericDate(s.Expires),
+		Audience:  jwt.ClaimStrings{audienceSession},
+		Subject:   s.UserID,
+		ID:        s.ID,
+		IssuedAt:  jwt.NewNumericDate(s.Created),
+		ExpiresAt: jwt.NewNumericDate(s.Expires),
 	})
 }
 
-// VerifySessionToken returns the ids of the session and of the login key that signed the token. The caller must check that both
-// still exist. Error: Unauthenticated, without the reason.
+// VerifySessionToken returns the ids of the session and of the login key that signed the token. The caller must check
+// that both still exist. Error: Unauthenticated, without the reason.
 func VerifySessionToken(token string, find KeyFinder, now time.Time) (id, key string, err error) {
 	var claims jwt.RegisteredClaims
 	noted := func(id string) (model.LoginKey, bool) {
@@ -59,7 +63,10 @@ type flowClaims struct {
 
 // FlowToken returns the signed token of a flow, which is valid for life.
 func FlowToken(key model.LoginKey, f Flow, now time.Time, life time.Duration) (string, error) {
-	return sign(key, flowClaims{f, jwt.RegisteredClaims{Audience: jwt.ClaimStrings{audienceOIDC}, ExpiresAt: jwt.NewNumericDate(now.Add(life))}})
+	return sign(key, flowClaims{
+		f,
+		jwt.RegisteredClaims{Audience: jwt.ClaimStrings{audienceOIDC}, ExpiresAt: jwt.NewNumericDate(now.Add(life))},
+	})
 }
 
 // VerifyFlowToken returns the flow in a token. Error: Unauthenticated.
@@ -91,7 +98,9 @@ func verify(token string, find KeyFinder, now time.Time, audience string, claims
 			return nil, errNoKey
 		}
 		return key.Secret, nil
-	}, jwt.WithValidMethods([]string{jwt.SigningMethodHS256.Alg()}), jwt.WithAudience(audience), jwt.WithExpirationRequired(),
-		jwt.WithTimeFunc(func() time.Time { return now }), jwt.WithStrictDecoding()) // without strict decoding, the last letter of the signature has several valid values
+	}, jwt.WithValidMethods([]string{jwt.SigningMethodHS256.Alg()}),
+		jwt.WithAudience(audience), jwt.WithExpirationRequired(),
+		// Without strict decoding, the last letter of the signature has several valid values.
+		jwt.WithTimeFunc(func() time.Time { return now }), jwt.WithStrictDecoding())
 	return err
 }

@@ -44,7 +44,8 @@ func TestSessionToken(t *testing.T) {
 	if id, key, err := auth.VerifySessionToken(token, finder(b, a), now); err != nil || id != "S" || key != "a" {
 		t.Errorf("%q of key %q: %v", id, key, err)
 	}
-	forged, err := auth.SessionToken(model.LoginKey{ID: "a", Secret: b.Secret}, &model.SessionRow{ID: "S", Expires: now.Add(time.Hour)})
+	forged, err := auth.SessionToken(model.LoginKey{ID: "a", Secret: b.Secret},
+		&model.SessionRow{ID: "S", Expires: now.Add(time.Hour)})
 	if err != nil {
 		t.Fatal(err)
 	}
@@ -64,12 +65,19 @@ func TestSessionToken(t *testing.T) {
 		at    time.Time
 	}{
 		"with another last letter": {last, finder(a), now},
-		"expired":                  {token, finder(a), now.Add(time.Hour)}, "of a key that is gone": {token, finder(b), now}, "signed by another": {forged, finder(a), now},
-		"for another use": {flow, finder(a), now}, "without algorithm": {none, finder(a), now}, "of another algorithm": {rs, finder(a), now},
-		"changed": {parts[0] + "." + parts[1] + "x." + parts[2], finder(a), now}, "empty": {"", finder(a), now}, "huge": {strings.Repeat("x", 1<<20), finder(a), now},
-		"of an empty key": {token, finder(model.LoginKey{ID: "a"}), now},
+		"expired":                  {token, finder(a), now.Add(time.Hour)},
+		"of a key that is gone":    {token, finder(b), now},
+		"signed by another":        {forged, finder(a), now},
+		"for another use":          {flow, finder(a), now},
+		"without algorithm":        {none, finder(a), now},
+		"of another algorithm":     {rs, finder(a), now},
+		"changed":                  {parts[0] + "." + parts[1] + "x." + parts[2], finder(a), now},
+		"empty":                    {"", finder(a), now},
+		"huge":                     {strings.Repeat("x", 1<<20), finder(a), now},
+		"of an empty key":          {token, finder(model.LoginKey{ID: "a"}), now},
 	} {
-		if id, _, err := auth.VerifySessionToken(c.token, c.find, c.at); model.CodeOf(err) != model.Unauthenticated || id != "" {
+		if id, _, err := auth.VerifySessionToken(c.token, c.find, c.at); model.CodeOf(err) != model.Unauthenticated ||
+			id != "" {
 			t.Errorf("a token %s: %q %v", name, id, err)
 		}
 	}
@@ -110,7 +118,13 @@ func FuzzVerifySessionToken(f *testing.F) {
 // The values are those of RFC 6238, appendix B, cut to six digits.
 func TestTOTP(t *testing.T) {
 	secret := []byte("12345678901234567890")
-	for at, code := range map[int64]string{59: "287082", 1111111109: "081804", 1111111111: "050471", 1234567890: "005924", 2000000000: "279037"} {
+	for at, code := range map[int64]string{
+		59:         "287082",
+		1111111109: "081804",
+		1111111111: "050471",
+		1234567890: "005924",
+		2000000000: "279037",
+	} {
 		for _, off := range []int64{-30, 0, 30} {
 			if step, ok := auth.TOTPStep(secret, code, time.Unix(at+off, 0)); !ok || step != at/30 {
 				t.Errorf("code %s at %d%+d: %d %v", code, at, off, step, ok)
@@ -125,7 +139,8 @@ func TestTOTP(t *testing.T) {
 	if s := auth.TOTPSecret(secret); s != "GEZDGNBVGY3TQOJQGEZDGNBVGY3TQOJQ" {
 		t.Errorf("secret %s", s)
 	}
-	if u := auth.TOTPURI(secret, "an na"); u != "otpauth://totp/Muster:an%20na?issuer=Muster&secret=GEZDGNBVGY3TQOJQGEZDGNBVGY3TQOJQ" {
+	if u := auth.TOTPURI(secret,
+		"an na"); u != "otpauth://totp/Muster:an%20na?issuer=Muster&secret=GEZDGNBVGY3TQOJQGEZDGNBVGY3TQOJQ" {
 		t.Errorf("URI %s", u)
 	}
 }
@@ -221,7 +236,10 @@ func TestGuessingAtOnceDoesNotHelp(t *testing.T) {
 		}
 		tried := make(chan bool, 1000)
 		for i := range 1000 {
-			go func() { _, late := guess(t, g, "anna", addr(i)); tried <- !late }()
+			go func() {
+				_, late := guess(t, g, "anna", addr(i))
+				tried <- !late
+			}()
 		}
 		n := 0
 		for range 1000 {
@@ -235,15 +253,18 @@ func TestGuessingAtOnceDoesNotHelp(t *testing.T) {
 	})
 }
 
-// TestWrongPasswordsAtOnceAreNotAllTried checks that an attempt that runs counts as a failure, since its password may be wrong.
+// TestWrongPasswordsAtOnceAreNotAllTried checks that an attempt that runs counts as a failure, since its password may
+// be wrong.
 func TestWrongPasswordsAtOnceAreNotAllTried(t *testing.T) {
 	for name, try := range map[string]struct {
 		account func(i int) string
 		from    func(i int) netip.Addr
 		most    int
 	}{
-		"of one account":   {func(int) string { return "anna" }, addr, 10},
-		"from one address": {func(i int) string { return "user" + strconv.Itoa(i) }, func(int) netip.Addr { return addr(1) }, 15},
+		"of one account": {func(int) string { return "anna" }, addr, 10},
+		"from one address": {func(i int) string {
+			return "user" + strconv.Itoa(i)
+		}, func(int) netip.Addr { return addr(1) }, 15},
 	} {
 		synctest.Test(t, func(t *testing.T) {
 			g := auth.NewGuard()
@@ -374,7 +395,8 @@ func TestCodeGuessesAreDelayed(t *testing.T) {
 func TestGuardIsBounded(t *testing.T) {
 	g := auth.NewGuard()
 	for i := range 30_000 {
-		a, err := g.BeginAttempt(context.Background(), "u"+strconv.Itoa(i), netip.AddrFrom4([4]byte{10, byte(i >> 16), byte(i >> 8), byte(i)}))
+		a, err := g.BeginAttempt(context.Background(), "u"+strconv.Itoa(i),
+			netip.AddrFrom4([4]byte{10, byte(i >> 16), byte(i >> 8), byte(i)}))
 		if err != nil {
 			t.Fatal(err)
 		}

@@ -21,8 +21,8 @@ import (
 	"github.com/muster-hq/muster/internal/limits"
 )
 
-// Hasher hashes passwords with argon2id. The zero value uses 19 MiB and two passes, the lowest cost that OWASP recommends. That
-// suits two cores that also run Raft.
+// Hasher hashes passwords with argon2id. The zero value uses 19 MiB and two passes, the lowest cost that OWASP
+// recommends. That suits two cores that also run Raft.
 type Hasher struct {
 	MemoryKiB uint32 // replaces the 19 MiB, so that tests need not pay for each login
 }
@@ -50,7 +50,8 @@ func (h Hasher) Verify(stored, password string) bool {
 	rest, ours := strings.CutPrefix(stored, h.form())
 	text, want, _ := strings.Cut(rest, "$")
 	salt, err := base64.RawStdEncoding.DecodeString(text)
-	return ours && err == nil && len(salt) == 16 && subtle.ConstantTimeCompare([]byte(h.derive(password, salt)), []byte(want)) == 1
+	return ours && err == nil && len(salt) == 16 &&
+		subtle.ConstantTimeCompare([]byte(h.derive(password, salt)), []byte(want)) == 1
 }
 
 // HashPassword returns the hash to store for a password, at the default cost.
@@ -62,9 +63,10 @@ func VerifyPassword(stored, password string) bool { return Hasher{}.Verify(store
 // remembered is how long a match is cached.
 const remembered = time.Minute
 
-// Passwords hashes and verifies passwords, and caches a match for a minute. The cache has only hashes that are keyed with a secret of
-// this process. A hash takes 19 MiB and tens of milliseconds, so only a few are computed at a time: addresses take turns, and those
-// where an account logged in before wait for one another only. It is safe for concurrent use.
+// Passwords hashes and verifies passwords, and caches a match for a minute. The cache has only hashes that are keyed
+// with a secret of this process. A hash takes 19 MiB and tens of milliseconds, so only a few are computed at a time:
+// addresses take turns, and those where an account logged in before wait for one another only. It is safe for
+// concurrent use.
 type Passwords struct {
 	hasher        Hasher
 	secret        []byte
@@ -85,7 +87,15 @@ func NewPasswords(h Hasher, l limits.Limits, now func() time.Time) *Passwords {
 	_, _ = rand.Read(random)
 	seen, _ := simplelru.NewLRU[[sha256.Size]byte, time.Time](1024, nil) // the only error is that of a size below 1
 	turns := func() *limits.Turns { return limits.NewTurns(l.Passwords, 1, l.PasswordsWaiting) }
-	return &Passwords{hasher: h, secret: random, decoy: h.form() + encode64(random[:16]) + "$", known: turns(), others: turns(), now: now, seen: seen}
+	return &Passwords{
+		hasher: h,
+		secret: random,
+		decoy:  h.form() + encode64(random[:16]) + "$",
+		known:  turns(),
+		others: turns(),
+		now:    now,
+		seen:   seen,
+	}
 }
 
 // Remembers reports whether password matched the stored hash of user within the last minute.
@@ -121,8 +131,9 @@ func (p *Passwords) turn(ctx context.Context, a *Attempt) (release func(), err e
 	return release, nil
 }
 
-// Verify reports whether password matches the stored hash of user, in an attempt that was begun. An empty hash means that the user does
-// not exist: then a hash is computed, too, so that the response takes the same time. Errors: *DelayError, or that of ctx.
+// Verify reports whether password matches the stored hash of user, in an attempt that was begun. An empty hash means
+// that the user does not exist: then a hash is computed, too, so that the response takes the same time. Errors:
+// *DelayError, or that of ctx.
 func (p *Passwords) Verify(ctx context.Context, a *Attempt, user, stored, password string) (bool, error) {
 	id := p.id(user, stored, password)
 	if stored != "" && p.recall(id) {

@@ -17,8 +17,8 @@ import (
 )
 
 // Provider logs people in at an OpenID provider, with the code flow of OpenID Connect Core 1.0 and PKCE (RFC 7636). The
-// provider's keys and addresses are requested at the first login, so that the server starts without the provider. It is safe for
-// concurrent use.
+// provider's keys and addresses are requested at the first login, so that the server starts without the provider. It is
+// safe for concurrent use.
 type Provider struct {
 	cfg    ProviderConfig
 	client *http.Client
@@ -34,7 +34,8 @@ type ProviderConfig struct {
 	Scopes       []string      // besides openid; nil means profile and email
 }
 
-// Subject is a person who logged in at a provider. Only Issuer and Subject identify the person; the other fields may change.
+// Subject is a person who logged in at a provider. Only Issuer and Subject identify the person; the other fields may
+// change.
 type Subject struct {
 	Issuer, Subject           string
 	Username, Fullname, Email string
@@ -54,7 +55,8 @@ func NewProvider(cfg ProviderConfig) (*Provider, error) {
 		return nil, model.Errorf(model.Invalid, "issuer %q is not an address like https://login.example.org", cfg.Issuer)
 	}
 	if ip := net.ParseIP(u.Hostname()); u.Scheme != "https" && (u.Scheme != "http" || ip == nil || !ip.IsLoopback()) {
-		return nil, model.Errorf(model.Invalid, "issuer %q: a provider needs https, or http to a loopback address", cfg.Issuer)
+		return nil, model.Errorf(model.Invalid, "issuer %q: a provider needs https, or http to a loopback address",
+			cfg.Issuer)
 	}
 	if cfg.ClientID == "" {
 		return nil, model.Errorf(model.Invalid, "the provider must know this server by a client id: give one")
@@ -62,10 +64,15 @@ func NewProvider(cfg ProviderConfig) (*Provider, error) {
 	if cfg.Scopes == nil {
 		cfg.Scopes = []string{"profile", "email"}
 	}
-	return &Provider{cfg: cfg, asking: make(chan struct{}, 1), client: &http.Client{
-		Timeout: providerWait, Transport: limitedTransport{http.DefaultTransport},
-		CheckRedirect: func(*http.Request, []*http.Request) error { return http.ErrUseLastResponse },
-	}}, nil
+	return &Provider{
+		cfg:    cfg,
+		asking: make(chan struct{}, 1),
+		client: &http.Client{
+			Timeout:       providerWait,
+			Transport:     limitedTransport{http.DefaultTransport},
+			CheckRedirect: func(*http.Request, []*http.Request) error { return http.ErrUseLastResponse },
+		},
+	}, nil
 }
 
 // limitedTransport limits the size of responses.
@@ -84,8 +91,12 @@ func (b limitedTransport) RoundTrip(r *http.Request) (*http.Response, error) {
 
 // unavailable returns the error for a provider that cannot be used. The cause is only logged.
 func unavailable(err error) error {
-	return &model.Error{Code: model.Unavailable, Err: err, RetryAfter: providerWait,
-		Messages: []string{"the OpenID provider does not answer as it should: try again later, or log in with your password"}}
+	return &model.Error{
+		Code:       model.Unavailable,
+		Err:        err,
+		RetryAfter: providerWait,
+		Messages:   []string{"the OpenID provider does not answer as it should: try again later, or log in with your password"},
+	}
 }
 
 // discover requests the provider's addresses and keys, once.
@@ -112,8 +123,11 @@ func (p *Provider) oauth(found *oidc.Provider, redirect string) *oauth2.Config {
 		secret = p.cfg.ClientSecret()
 	}
 	return &oauth2.Config{
-		ClientID: p.cfg.ClientID, ClientSecret: secret, Endpoint: found.Endpoint(), RedirectURL: redirect,
-		Scopes: append([]string{oidc.ScopeOpenID}, p.cfg.Scopes...),
+		ClientID:     p.cfg.ClientID,
+		ClientSecret: secret,
+		Endpoint:     found.Endpoint(),
+		RedirectURL:  redirect,
+		Scopes:       append([]string{oidc.ScopeOpenID}, p.cfg.Scopes...),
 	}
 }
 
@@ -126,8 +140,8 @@ func (p *Provider) Begin(ctx context.Context, f Flow, redirect string) (string, 
 	return p.oauth(found, redirect).AuthCodeURL(f.State, oidc.Nonce(f.Nonce), oauth2.S256ChallengeOption(f.Verifier)), nil
 }
 
-// Redeem returns who logged in, for the code with which the browser returned to redirect. Errors: Unauthenticated (the code or
-// the provider's response does not belong to this login), Unavailable.
+// Redeem returns who logged in, for the code with which the browser returned to redirect. Errors: Unauthenticated (the
+// code or the provider's response does not belong to this login), Unavailable.
 func (p *Provider) Redeem(ctx context.Context, code, redirect string, f Flow) (Subject, error) {
 	found, err := p.discover(ctx)
 	if err != nil {
@@ -170,5 +184,9 @@ func (p *Provider) Redeem(ctx context.Context, code, redirect string, f Flow) (S
 }
 
 func invalidAnswer(err error) error {
-	return &model.Error{Code: model.Unauthenticated, Err: err, Messages: []string{"the OpenID provider's response does not belong to this login: start again"}}
+	return &model.Error{
+		Code:     model.Unauthenticated,
+		Err:      err,
+		Messages: []string{"the OpenID provider's response does not belong to this login: start again"},
+	}
 }

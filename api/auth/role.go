@@ -59,8 +59,8 @@ func (r Role) May(a Action) bool {
 	return false
 }
 
-// GroupRole returns the role that groups of one object give: the greatest, or none if "no access" is among them. decided is false
-// if no group is known, so that the level above decides.
+// GroupRole returns the role that groups of one object give: the greatest, or none if "no access" is among them.
+// decided is false if no group is known, so that the level above decides.
 func GroupRole(groups []string) (role Role, decided bool) {
 	if slices.Contains(groups, GroupNoAccess) {
 		return NoRole, true
@@ -87,9 +87,9 @@ func GroupRole(groups []string) (role Role, decided bool) {
 	return role, decided
 }
 
-// Resolve returns the role at the innermost level, given the caller's groups from the organization inwards. The innermost level
-// with groups of the caller decides. An administrator of the organization has that role everywhere, so that nobody can lock
-// administrators out.
+// Resolve returns the role at the innermost level, given the caller's groups from the organization inwards. The
+// innermost level with groups of the caller decides. An administrator of the organization has that role everywhere, so
+// that nobody can lock administrators out.
 func Resolve(levels ...[]string) Role {
 	role := NoRole
 	for i, groups := range levels {

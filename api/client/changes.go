@@ -15,8 +15,8 @@ import (
 // pinnedHost is the key of a host's id among path parameters.
 const pinnedHost = "host_id"
 
-// PinHost returns path parameters with which reads find the same host after it was renamed or moved. If the host does not exist, they
-// are those given.
+// PinHost returns path parameters with which reads find the same host after it was renamed or moved. If the host does
+// not exist, they are those given.
 func (c *Client) PinHost(ctx context.Context, params map[string]string) (map[string]string, error) {
 	var host struct {
 		UUID string `json:"uuid"`
@@ -34,7 +34,11 @@ func (c *Client) PinHost(ctx context.Context, params map[string]string) (map[str
 
 // LastChange returns the number of a host's newest change, -1 if there is none.
 func (c *Client) LastChange(ctx context.Context, host map[string]string) (int, error) {
-	all, err := List[model.ChangeView](ctx, c, Op{Name: "host.changes.list", Params: host, Query: url.Values{"show_processed": {"true"}, "last": {"1"}}})
+	all, err := List[model.ChangeView](ctx, c, Op{
+		Name:   "host.changes.list",
+		Params: host,
+		Query:  url.Values{"show_processed": {"true"}, "last": {"1"}},
+	})
 	last := -1
 	for _, ch := range all {
 		last = max(last, ch.OrderNum)
@@ -45,9 +49,11 @@ func (c *Client) LastChange(ctx context.Context, host map[string]string) (int, e
 // blockFor is how long the server may wait for something new before it responds.
 const blockFor = 30 * time.Second
 
-// changesAfter returns a host's changes with a number above after once there is something newer than position at, or immediately if at
-// is "". coming means that more changes are being planned. next is the position of this response.
-func (c *Client) changesAfter(ctx context.Context, host map[string]string, after int, at string) (list []model.ChangeView, coming bool, next string, err error) {
+// changesAfter returns a host's changes with a number above after once there is something newer than position at, or
+// immediately if at is "". coming means that more changes are being planned. next is the position of this response.
+func (c *Client) changesAfter(
+	ctx context.Context, host map[string]string, after int, at string,
+) (list []model.ChangeView, coming bool, next string, err error) {
 	q := url.Values{"show_processed": {"true"}, "from": {strconv.Itoa(max(after+1, 0))}}
 	if at != "" {
 		wait := blockFor
@@ -72,10 +78,16 @@ func (c *Client) changesAfter(ctx context.Context, host map[string]string, after
 	return l.Items, len(l.ToCome) > 0, next, err
 }
 
-// WaitChanges waits until all changes of a host with a number above after are processed, and returns them. report, unless nil, is
-// called with each response. If the server does not respond, or is unavailable, WaitChanges tries again after the interval, so that
-// it survives the loss of a node. If ctx ends, it returns the last response and the cause.
-func (c *Client) WaitChanges(ctx context.Context, host map[string]string, after int, interval time.Duration, report func([]model.ChangeView)) ([]model.ChangeView, error) {
+// WaitChanges waits until all changes of a host with a number above after are processed, and returns them. report,
+// unless nil, is called with each response. If the server does not respond, or is unavailable, WaitChanges tries again
+// after the interval, so that it survives the loss of a node. If ctx ends, it returns the last response and the cause.
+func (c *Client) WaitChanges(
+	ctx context.Context,
+	host map[string]string,
+	after int,
+	interval time.Duration,
+	report func([]model.ChangeView),
+) ([]model.ChangeView, error) {
 	tick := time.NewTicker(interval)
 	defer tick.Stop()
 	var last []model.ChangeView

@@ -1,14 +1,15 @@
 // Package client is the Go client of the REST API.
 //
-// Each route has a typed method, such as [Client.ListHosts], which is generated from the route table in api/spec. Query parameters
-// are options, such as [WithQ]. A method that returns a slice returns all pages, unless it is given [WithLimit].
+// Each route has a typed method, such as [Client.ListHosts], which is generated from the route table in api/spec. Query
+// parameters are options, such as [WithQ]. A method that returns a slice returns all pages, unless it is given
+// [WithLimit].
 //
-// An update replaces the fields that its body has, and a struct also sends its empty fields. So get the object, change it,
-// and send it back, with [SaveTag] and [IfMatch] if others may write it too. To send only some fields, or to choose the route
-// at run time, use [Client.Call].
+// An update replaces the fields that its body has, and a struct also sends its empty fields. So get the object, change
+// it, and send it back, with [SaveTag] and [IfMatch] if others may write it too. To send only some fields, or to choose
+// the route at run time, use [Client.Call].
 //
-// Errors of the server are of type *model.Error: see model.CodeOf. A write that must wait for approval or for its time returns a
-// [*StoredError].
+// Errors of the server are of type *model.Error: see model.CodeOf. A write that must wait for approval or for its time
+// returns a [*StoredError].
 package client
 
 import (
@@ -47,8 +48,8 @@ type Config struct {
 	RetryFor time.Duration
 	// DryRun makes all writes dry runs. They return a *PlanError with the plan.
 	DryRun bool
-	// Plan is the id of a dry run's plan. Each write that would do something else fails with model.Conflict. To bind one write of
-	// many, use WithPlan.
+	// Plan is the id of a dry run's plan. Each write that would do something else fails with model.Conflict. To bind one
+	// write of many, use WithPlan.
 	Plan string
 	// Waves has the parameters batch, max_failures, canary, check, soak, at and emergency for all writes.
 	Waves url.Values
@@ -75,7 +76,8 @@ func New(cfg Config) (*Client, error) {
 		return nil, model.Errorf(model.Invalid, "the address of the API must look like http://host:8000/api, not %q", cfg.URL)
 	}
 	if u.User != nil {
-		return nil, model.Errorf(model.Invalid, "the address of the API must not hold a user or password: give them separately")
+		return nil, model.Errorf(model.Invalid,
+			"the address of the API must not hold a user or password: give them separately")
 	}
 	if strings.Contains(cfg.User, ":") {
 		return nil, model.Errorf(model.Invalid, "a user name cannot contain a colon")
@@ -143,15 +145,15 @@ func (c *Client) Direct() *Client {
 // URL returns the root of the API.
 func (c *Client) URL() string { return strings.TrimRight(c.cfg.URL, "/") }
 
-// Call calls an operation and decodes its response into out, unless out is nil. The error is a *model.Error of the server, or an
-// *UnreachableError.
+// Call calls an operation and decodes its response into out, unless out is nil. The error is a *model.Error of the
+// server, or an *UnreachableError.
 func (c *Client) Call(ctx context.Context, op Op, out any) error {
 	_, err := c.CallTagged(ctx, op, out)
 	return err
 }
 
-// CallTagged is like Call, and returns the response's tag (ETag), which a later write to the same path can send as IfMatch. It is
-// "" if the response has none. Only reads without a query have a tag that fits.
+// CallTagged is like Call, and returns the response's tag (ETag), which a later write to the same path can send as
+// IfMatch. It is "" if the response has none. Only reads without a query have a tag that fits.
 func (c *Client) CallTagged(ctx context.Context, op Op, out any) (tag string, err error) {
 	var body []byte
 	if op.Body != nil {
@@ -205,9 +207,9 @@ func List[T any](ctx context.Context, c *Client, op Op) ([]T, error) {
 	return l.Items, err
 }
 
-// Stream calls an operation whose body or response may be too large for memory. It sends size bytes of body, unless that is nil,
-// and writes the response to w. It has no timeout except that of ctx. After an error, w may have a part of the response. It returns
-// the errors of Call.
+// Stream calls an operation whose body or response may be too large for memory. It sends size bytes of body, unless
+// that is nil, and writes the response to w. It has no timeout except that of ctx. After an error, w may have a part of
+// the response. It returns the errors of Call.
 func (c *Client) Stream(ctx context.Context, op Op, body io.Reader, size int64, w io.Writer) error {
 	route, path, err := c.target(op)
 	if err != nil {
@@ -265,7 +267,8 @@ func (c *Client) target(op Op) (spec.Route, string, error) {
 		query.Set(pinnedHost, id)
 	}
 	if c.sendsPlan(route) && route.NoTransaction {
-		return route, "", model.Errorf(model.Invalid, "%s is no transaction, so no plan can bind it: leave the plan out; nothing was done", op.Name)
+		return route, "", model.Errorf(model.Invalid,
+			"%s is no transaction, so no plan can bind it: leave the plan out; nothing was done", op.Name)
 	} else if c.sendsPlan(route) {
 		query.Set(spec.ParamPlan, c.cfg.Plan)
 	}
@@ -305,7 +308,9 @@ func (c *Client) send(ctx context.Context, op Op, body []byte, contentType strin
 }
 
 // once sends one request and reads the response.
-func (c *Client) once(ctx context.Context, method, path string, body []byte, contentType, key string, op Op) (response, error) {
+func (c *Client) once(
+	ctx context.Context, method, path string, body []byte, contentType, key string, op Op,
+) (response, error) {
 	if key != "" {
 		op.header = http.Header{spec.HeaderIdempotencyKey: {key}} // only streams, which are not retried, have other headers
 	}
@@ -325,7 +330,15 @@ func (c *Client) once(ctx context.Context, method, path string, body []byte, con
 }
 
 // do sends a request and returns a successful response. The caller must close its body.
-func (c *Client) do(ctx context.Context, with *http.Client, method, path string, body io.Reader, size int64, contentType string, op Op) (*http.Response, error) {
+func (c *Client) do(
+	ctx context.Context,
+	with *http.Client,
+	method, path string,
+	body io.Reader,
+	size int64,
+	contentType string,
+	op Op,
+) (*http.Response, error) {
 	if size == 0 {
 		body = nil
 	}
@@ -400,7 +413,8 @@ func decodeError(resp *http.Response, b []byte) error {
 	if json.Unmarshal(b, &p) != nil || len(p.Error) == 0 {
 		hint := "is it the root of a Muster API? It ends in /api"
 		if resp.StatusCode == http.StatusServiceUnavailable {
-			hint = "a load balancer finds no ready node, so the nodes are down or have no leader; ask them directly with muster cluster status --server NODE"
+			hint = "a load balancer finds no ready node, so the nodes are down or have no leader; " +
+				"ask them directly with muster cluster status --server NODE"
 		}
 		e.Messages = []string{fmt.Sprintf("%s responded with %s: %s", resp.Request.URL.Redacted(), resp.Status, hint)}
 		return e

@@ -40,17 +40,22 @@ func show(org string) client.Op {
 
 func TestRequestFormat(t *testing.T) {
 	var got *http.Request
-	c := serve(t, func(w http.ResponseWriter, r *http.Request) { got = r; _, _ = w.Write([]byte(`{"name":"a b"}`)) })
+	c := serve(t, func(w http.ResponseWriter, r *http.Request) {
+		got = r
+		_, _ = w.Write([]byte(`{"name":"a b"}`))
+	})
 	var o model.Organization
 	if err := c.Call(t.Context(), show("a b/ü"), &o); err != nil || o.Name != "a b" {
 		t.Fatalf("%+v, %v", o, err)
 	}
 	user, password, _ := got.BasicAuth()
-	if got.URL.EscapedPath() != "/api/organizations/a%20b%2F%C3%BC" || user != "anna" || password != "pw" || got.Header.Get("Content-Type") != "application/json" {
+	if got.URL.EscapedPath() != "/api/organizations/a%20b%2F%C3%BC" || user != "anna" || password != "pw" ||
+		got.Header.Get("Content-Type") != "application/json" {
 		t.Errorf("%s %v", got.URL.EscapedPath(), got.Header)
 	}
 	c = serve(t, func(_ http.ResponseWriter, r *http.Request) { got = r }, func(c *client.Config) { c.AppKey = "tok" })
-	if err := c.Call(t.Context(), show("x"), nil); err != nil || got.Header.Get("X-ComodIT-AppKey") != "tok" || got.Header.Get("Authorization") != "" {
+	if err := c.Call(t.Context(), show("x"), nil); err != nil || got.Header.Get("X-ComodIT-AppKey") != "tok" ||
+		got.Header.Get("Authorization") != "" {
 		t.Errorf("with a key: %v, %v", got.Header, err)
 	}
 }
@@ -128,7 +133,8 @@ func TestUnreachable(t *testing.T) {
 func TestWrongUseIsRefusedBeforeSending(t *testing.T) {
 	c := serve(t, func(_ http.ResponseWriter, r *http.Request) { t.Errorf("sent %s %s", r.Method, r.URL) })
 	for _, op := range []client.Op{
-		{Name: "organizations.shw"}, {Name: "organizations.show"}, show(""), {Name: "settings.list", Params: map[string]string{"org": "x"}},
+		{Name: "organizations.shw"}, {Name: "organizations.show"}, show(""),
+		{Name: "settings.list", Params: map[string]string{"org": "x"}},
 		{Name: "hosts.show", Params: map[string]string{"org": "o", "env": "", "host": "h"}},
 	} {
 		if err := c.Call(t.Context(), op, nil); model.CodeOf(err) != model.Invalid {
@@ -170,12 +176,14 @@ func TestWaitChanges(t *testing.T) {
 	ctx, cancel := context.WithCancelCause(t.Context())
 	defer cancel(nil)
 	report := func([]model.ChangeView) { cancel(errors.New("enough")) }
-	if got, err := c.WaitChanges(ctx, host, 1, time.Millisecond, report); err == nil || err.Error() != "enough" || len(got) != 1 {
+	if got, err := c.WaitChanges(ctx, host, 1, time.Millisecond, report); err == nil ||
+		err.Error() != "enough" || len(got) != 1 {
 		t.Errorf("a wait that runs out: %+v, %v", got, err)
 	}
 }
 
-// TestWaitChangesBlocks checks that the client first reads the changes, then waits for newer ones, and starts again in a new epoch.
+// TestWaitChangesBlocks checks that the client first reads the changes, then waits for newer ones, and starts again in
+// a new epoch.
 func TestWaitChangesBlocks(t *testing.T) {
 	const pending = `{"count":1,"items":[{"orderNum":2,"tasks":[{"status":"PENDING"}]}]}`
 	responses := []struct{ index, wait, epoch, body string }{
@@ -205,7 +213,8 @@ func TestWaitChangesBlocks(t *testing.T) {
 		}
 		_, _ = w.Write([]byte(a.body))
 	})
-	got, err := c.WaitChanges(t.Context(), map[string]string{"org": "o", "env": "e", "host": "h"}, 1, time.Millisecond, nil)
+	got, err := c.WaitChanges(t.Context(),
+		map[string]string{"org": "o", "env": "e", "host": "h"}, 1, time.Millisecond, nil)
 	if err != nil || len(got) != 1 || n != len(responses) {
 		t.Errorf("%+v after %d questions, %v", got, n, err)
 	}

@@ -128,7 +128,8 @@ func ExampleClient_Call() {
 func ExampleClient_Call_errors() {
 	c, stop := begin()
 	defer stop()
-	err := c.Call(context.Background(), client.Op{Name: "organizations.show", Params: map[string]string{"org": "nobody"}}, nil)
+	err := c.Call(context.Background(),
+		client.Op{Name: "organizations.show", Params: map[string]string{"org": "nobody"}}, nil)
 	fmt.Println(model.CodeOf(err) == model.NotFound)
 
 	nowhere, err := client.New(client.Config{URL: "http://127.0.0.1:1/api", User: "admin", Password: "the-password"})
@@ -148,7 +149,8 @@ func ExampleClient_CallTagged() {
 	c, stop := begin()
 	defer stop()
 	ctx := context.Background()
-	if err := c.Call(ctx, client.Op{Name: "organizations.create", Body: map[string]string{"name": "acme"}}, nil); err != nil {
+	if err := c.Call(ctx, client.Op{Name: "organizations.create", Body: map[string]string{"name": "acme"}},
+		nil); err != nil {
 		fmt.Println(err)
 		return
 	}
@@ -200,7 +202,8 @@ func ExampleClient_ListSiteEvents() {
 		fmt.Println(err)
 		return
 	}
-	if err := c.Call(ctx, client.Op{Name: "organizations.create", Body: map[string]string{"name": "acme"}}, nil); err != nil {
+	if err := c.Call(ctx, client.Op{Name: "organizations.create", Body: map[string]string{"name": "acme"}},
+		nil); err != nil {
 		fmt.Println(err)
 		return
 	}

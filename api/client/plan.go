@@ -27,8 +27,8 @@ func (c *Client) sendsPlan(route spec.Route) bool {
 // UsedPlan reports whether a write with Config.Plan has succeeded.
 func (c *Client) UsedPlan() bool { return c.planUsed.Load() }
 
-// planError returns the *PlanError for a response with a plan. It returns nil for other responses, since requests that change
-// nothing have no plan.
+// planError returns the *PlanError for a response with a plan. It returns nil for other responses, since requests that
+// change nothing have no plan.
 func (c *Client) planError(body []byte) error {
 	e := PlanError{Raw: body}
 	if !c.cfg.DryRun || json.Unmarshal(body, &e.Plan) != nil || !e.Plan.DryRun {

@@ -19,8 +19,8 @@ const (
 	maxPause   = 2 * time.Second
 )
 
-// worthRetrying reports whether another attempt may succeed: the server had no leader, or the result is unknown. After a refused
-// connection it is only true if the server responded before.
+// worthRetrying reports whether another attempt may succeed: the server had no leader, or the result is unknown. After
+// a refused connection it is only true if the server responded before.
 func worthRetrying(err error, responded bool) bool {
 	switch model.CodeOf(err) {
 	case model.Unavailable, model.Unknown:
@@ -59,9 +59,9 @@ func (c *Client) retry(ctx context.Context, once func(key string) (response, err
 // maxModify is how long Modify tries.
 const maxModify = time.Minute
 
-// Modify changes an object without losing concurrent changes: it reads the object with show, and sends what change makes of it with
-// update. If the object has changed in between, it starts again, so change may be called many times. Both operations must have the same
-// path.
+// Modify changes an object without losing concurrent changes: it reads the object with show, and sends what change
+// makes of it with update. If the object has changed in between, it starts again, so change may be called many times.
+// Both operations must have the same path.
 func Modify[T any](ctx context.Context, c *Client, show, update Op, change func(old T) (body any, err error)) error {
 	for start := time.Now(); ; {
 		var old T

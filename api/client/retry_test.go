@@ -90,7 +90,10 @@ func TestRequestsWithoutRetry(t *testing.T) {
 		"a fault":                     {create(), 500, retrying, true},
 	} {
 		var seen keys
-		cl := serve(t, func(w http.ResponseWriter, r *http.Request) { seen.add(r); w.WriteHeader(c.status) }, c.edit)
+		cl := serve(t, func(w http.ResponseWriter, r *http.Request) {
+			seen.add(r)
+			w.WriteHeader(c.status)
+		}, c.edit)
 		if err := cl.Call(t.Context(), c.op, nil); err == nil || len(seen.all) != 1 || (seen.all[0] != "") != c.key {
 			t.Errorf("%s: %v, keys %q", name, err, seen.all)
 		}
@@ -119,7 +122,10 @@ func TestRetriesEnd(t *testing.T) {
 	}
 	for limit := 350 * time.Millisecond; ; limit *= 4 { // room for three tries, if the machine is not busy
 		seen.all = nil
-		c = serve(t, func(w http.ResponseWriter, r *http.Request) { seen.add(r); w.WriteHeader(503) },
+		c = serve(t, func(w http.ResponseWriter, r *http.Request) {
+			seen.add(r)
+			w.WriteHeader(503)
+		},
 			func(c *client.Config) { c.RetryFor = limit })
 		err := c.Call(t.Context(), create(), nil)
 		if model.CodeOf(err) != model.Unavailable || limit > 20*time.Second {

@@ -67,8 +67,8 @@ func (f *Rollout) note(org, id string, inWaves bool) {
 	}
 }
 
-// Progress counts the hosts that the caller may read by state. Of several writes it describes one that has stopped, or else the first that
-// has not succeeded. It returns the errors of Call.
+// Progress counts the hosts that the caller may read by state. Of several writes it describes one that has stopped, or
+// else the first that has not succeeded. It returns the errors of Call.
 func (f *Rollout) Progress(ctx context.Context) (model.RolloutProgress, error) {
 	f.mu.Lock()
 	writes := slices.Clone(f.writes)
@@ -77,14 +77,17 @@ func (f *Rollout) Progress(ctx context.Context) (model.RolloutProgress, error) {
 	for _, p := range writes {
 		one, err := f.progressOf(ctx, p)
 		if model.CodeOf(err) == model.NotFound {
-			if _, err = f.c.GetOrganization(ctx, p.org, WithObfuscate(true)); err == nil { // else it was renamed, and the outcome is unknown
+			// Else it was renamed, and the outcome is unknown.
+			if _, err = f.c.GetOrganization(ctx, p.org, WithObfuscate(true)); err == nil {
 				continue // the changes were deleted, or concern hosts that the caller may not read
 			}
 		}
 		if err != nil {
 			return all, err
 		}
-		if slices.ContainsFunc(writes, func(later trackedWrite) bool { return later.id == one.ReplacedBy }) && one.Pending == 0 {
+		if slices.ContainsFunc(writes, func(later trackedWrite) bool {
+			return later.id == one.ReplacedBy
+		}) && one.Pending == 0 {
 			continue // the later write has its hosts
 		}
 		if all.State == "" || all.State == model.RolloutSucceeded || one.State == model.RolloutStopped {
@@ -110,9 +113,12 @@ func (f *Rollout) progressOf(ctx context.Context, p trackedWrite) (progress mode
 	return progress, err
 }
 
-// Wait asks for the progress each interval until no host is pending or a rollout stops, and returns the last progress. report, unless nil, is
-// called with each progress. While no node responds or leads, Wait tries again. If ctx ends, the error is its cause.
-func (f *Rollout) Wait(ctx context.Context, interval time.Duration, report func(model.RolloutProgress)) (last model.RolloutProgress, err error) {
+// Wait asks for the progress each interval until no host is pending or a rollout stops, and returns the last progress.
+// report, unless nil, is called with each progress. While no node responds or leads, Wait tries again. If ctx ends, the
+// error is its cause.
+func (f *Rollout) Wait(
+	ctx context.Context, interval time.Duration, report func(model.RolloutProgress),
+) (last model.RolloutProgress, err error) {
 	tick := time.NewTicker(interval)
 	defer tick.Stop()
 	for {
@@ -126,7 +132,8 @@ func (f *Rollout) Wait(ctx context.Context, interval time.Duration, report func(
 			if now.Pending == 0 || now.State == model.RolloutStopped {
 				return now, nil
 			}
-		case ctx.Err() == nil && !IsUnreachable(err) && model.CodeOf(err) != model.Unavailable && model.CodeOf(err) != model.Unknown:
+		case ctx.Err() == nil && !IsUnreachable(err) && model.CodeOf(err) != model.Unavailable &&
+			model.CodeOf(err) != model.Unknown:
 			return last, err
 		}
 		select {

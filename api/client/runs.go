@@ -9,10 +9,20 @@ import (
 	"github.com/muster-hq/muster/api/spec"
 )
 
-// FollowRun calls report with the progress of a run whenever it changes, until report returns false or an error. Each result of a host is
-// reported once, with its value if values is set. FollowRun tries again while the server is unavailable. If ctx ends, it returns the cause.
-func (c *Client) FollowRun(ctx context.Context, org, id string, values bool, report func(spec.RunProgress) (more bool, err error)) error {
-	op := Op{Name: "inventory.runs.show", Params: map[string]string{"org": org, "run": id}, Query: url.Values{"values": {strconv.FormatBool(values)}}}
+// FollowRun calls report with the progress of a run whenever it changes, until report returns false or an error. Each
+// result of a host is reported once, with its value if values is set. FollowRun tries again while the server is
+// unavailable. If ctx ends, it returns the cause.
+func (c *Client) FollowRun(
+	ctx context.Context,
+	org, id string,
+	values bool,
+	report func(spec.RunProgress) (more bool, err error),
+) error {
+	op := Op{
+		Name:   "inventory.runs.show",
+		Params: map[string]string{"org": org, "run": id},
+		Query:  url.Values{"values": {strconv.FormatBool(values)}},
+	}
 	wait := blockFor
 	if limit := c.cfg.HTTP.Timeout; limit > 0 {
 		wait = min(wait, limit/2)

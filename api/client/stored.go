@@ -8,15 +8,16 @@ import (
 	"github.com/muster-hq/muster/fsm/model"
 )
 
-// StoredError is returned by a write that waits for approval or for its time. It has changed nothing yet, and needs no repetition: follow it
-// with [Client.GetStoredRequest].
+// StoredError is returned by a write that waits for approval or for its time. It has changed nothing yet, and needs no
+// repetition: follow it with [Client.GetStoredRequest].
 type StoredError struct {
 	Request model.StoredRequest
 }
 
 // Error says that nothing was done yet, and why.
 func (e *StoredError) Error() string {
-	return fmt.Sprintf("nothing has changed yet: the write is stored as request %s: %s", e.Request.ID, strings.Join(e.Request.Reasons, "; "))
+	return fmt.Sprintf("nothing has changed yet: the write is stored as request %s: %s",
+		e.Request.ID, strings.Join(e.Request.Reasons, "; "))
 }
 
 // storedError returns the *StoredError for a response with the status 202.

@@ -22,10 +22,12 @@ type Option func(*request)
 // IfMatch makes a write fail with code model.Changed if the object no longer has the tag from SaveTag.
 func IfMatch(tag string) Option { return func(r *request) { r.op.IfMatch = tag } }
 
-// SaveTag stores the tag (ETag) of the response in tag. Only reads without query parameters have a tag that fits IfMatch.
+// SaveTag stores the tag (ETag) of the response in tag. Only reads without query parameters have a tag that fits
+// IfMatch.
 func SaveTag(tag *string) Option { return func(r *request) { r.tag = tag } }
 
-// Strict makes a write fail with code model.Invalid if a part of its body would have no effect. Without it, Config.Warn gets a warning.
+// Strict makes a write fail with code model.Invalid if a part of its body would have no effect. Without it, Config.Warn
+// gets a warning.
 func Strict() Option { return func(r *request) { r.op.Strict = true } }
 
 // OneTimeCode sends a one-time code in place of Config.Code.
@@ -34,7 +36,8 @@ func OneTimeCode(code string) Option { return func(r *request) { r.op.Code = cod
 // OwnPassword sends the caller's password, which a session needs to change how an account logs in.
 func OwnPassword(password string) Option { return func(r *request) { r.op.Password = password } }
 
-// Unseal gives ImportOrganization the passphrase or age key for the secrets in the file. Without it, or with "", they are left out.
+// Unseal gives ImportOrganization the passphrase or age key for the secrets in the file. Without it, or with "", they
+// are left out.
 func Unseal(key string) Option {
 	return func(r *request) {
 		if key != "" {
@@ -97,7 +100,8 @@ func (r *request) json(body any) *request {
 	return r
 }
 
-// withEmptyFields adds the fields that the encoding of a struct leaves out when they are empty. An update would keep their values.
+// withEmptyFields adds the fields that the encoding of a struct leaves out when they are empty. An update would keep
+// their values.
 func withEmptyFields(body []byte, t reflect.Type) ([]byte, error) {
 	fields := spec.EmptyFields(t)
 	if err := json.Unmarshal(body, &fields); err != nil {

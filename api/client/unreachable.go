@@ -12,7 +12,8 @@ import (
 	"syscall"
 )
 
-// UnreachableError means that there was no response: the connection was refused, or it broke. In the latter case a write may have been done.
+// UnreachableError means that there was no response: the connection was refused, or it broke. In the latter case a
+// write may have been done.
 type UnreachableError struct {
 	URL string
 	Err error
@@ -46,7 +47,8 @@ func hintFor(err error) string {
 	var dns *net.DNSError
 	switch {
 	case errors.As(err, &unknown):
-		return "if the server's certificate is of an authority of your own, name the file that holds it: SSL_CERT_FILE=/path/ca.pem"
+		return "if the server's certificate is of an authority of your own, name the file that holds it: " +
+			"SSL_CERT_FILE=/path/ca.pem"
 	case errors.As(err, &invalid) && invalid.Reason == x509.Expired:
 		return "look at this machine's clock; if it is right, the server needs another certificate"
 	case errors.As(err, &name):
@@ -65,5 +67,6 @@ func hintFor(err error) string {
 
 // wantsTLS reports whether this is how Go's TLS server responds to a request without TLS.
 func wantsTLS(resp *http.Response, b []byte) bool {
-	return resp.StatusCode == http.StatusBadRequest && resp.Request.URL.Scheme == "http" && strings.HasPrefix(string(b), "Client sent an HTTP request to an HTTPS server")
+	return resp.StatusCode == http.StatusBadRequest && resp.Request.URL.Scheme == "http" &&
+		strings.HasPrefix(string(b), "Client sent an HTTP request to an HTTPS server")
 }

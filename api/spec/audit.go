@@ -2,7 +2,8 @@ package spec
 
 import "encoding/json"
 
-// AuditLog is a record of a write, or of reading secrets (contract section 3.6). The contract has only the fields up to userFullName.
+// AuditLog is a record of a write, or of reading secrets (contract section 3.6). The contract has only the fields up to
+// userFullName.
 type AuditLog struct {
 	Timestamp    string        `json:"timestamp"`
 	Message      string        `json:"message"`

@@ -26,7 +26,8 @@ import (
 )
 `
 
-// TestClientIsInSync checks the generated part of the Go client: a method for each route, and an option for each query parameter.
+// TestClientIsInSync checks the generated part of the Go client: a method for each route, and an option for each query
+// parameter.
 func TestClientIsInSync(t *testing.T) {
 	var b strings.Builder
 	b.WriteString(clientHeader)
@@ -48,7 +49,8 @@ func TestClientIsInSync(t *testing.T) {
 		if len(all) > 1 {
 			signature = "[T " + strings.Join(all, " | ") + "](value T)"
 		}
-		fmt.Fprintf(&b, "\n// %s sets the query parameter %s.\nfunc %[1]s%[3]s Option { return withQuery(%[2]q, value) }\n", optionName(name), name, signature)
+		fmt.Fprintf(&b, "\n// %s sets the query parameter %s.\nfunc %[1]s%[3]s Option { return withQuery(%[2]q, value) }\n",
+			optionName(name), name, signature)
 	}
 	source, err := format.Source([]byte(b.String()))
 	if err != nil {
@@ -65,7 +67,8 @@ func optionName(param string) string {
 	return name
 }
 
-// writeMethod writes the method of a route. Its arguments are the path parameters, the required query parameters, and the body.
+// writeMethod writes the method of a route. Its arguments are the path parameters, the required query parameters, and
+// the body.
 func writeMethod(b *strings.Builder, r spec.Route) {
 	fmt.Fprintf(b, "\n// %s %s\n", r.Func, r.Doc)
 	if r.Response.OrDone {
@@ -115,5 +118,6 @@ func writeMethod(b *strings.Builder, r spec.Route) {
 		results = "([]byte, error)"
 		call = "result[[]byte](ctx, " + request + ")"
 	}
-	fmt.Fprintf(b, "func (c *Client) %s(%s, opts ...Option) %s {\n\treturn %s\n}\n", r.Func, strings.Join(args, ", "), results, call)
+	fmt.Fprintf(b, "func (c *Client) %s(%s, opts ...Option) %s {\n\treturn %s\n}\n",
+		r.Func, strings.Join(args, ", "), results, call)
 }

@@ -22,8 +22,8 @@ type ClusterStatus struct {
 	Members   []ClusterMember `json:"members"` // all nodes
 }
 
-// Backup is the state of scheduled snapshots to one target. File, Time and Bytes describe the last one that succeeded, and are absent
-// before the first.
+// Backup is the state of scheduled snapshots to one target. File, Time and Bytes describe the last one that succeeded,
+// and are absent before the first.
 type Backup struct {
 	Target       string  `json:"target" enum:"local,s3"` // the disk of the node that responds, or the bucket that the leader uploads to
 	Location     string  `json:"location"`               // the directory, or the URL of the bucket

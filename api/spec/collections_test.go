@@ -157,8 +157,11 @@ func generateCollections(t *testing.T) (all []spec.Collection) {
 		typ := reflect.TypeOf(value).Elem()
 		description = cmp.Or(description, c[typ.String()])
 		doc := spec.Collection{
-			Name: name, Noun: collection.Noun(name), Description: strings.ToUpper(description[:1]) + description[1:],
-			List: model.ListOf(name), Example: []byte(example),
+			Name:        name,
+			Noun:        collection.Noun(name),
+			Description: strings.ToUpper(description[:1]) + description[1:],
+			List:        model.ListOf(name),
+			Example:     []byte(example),
 		}
 		if doc.List == "" {
 			doc.List = "resources"
@@ -171,13 +174,16 @@ func generateCollections(t *testing.T) (all []spec.Collection) {
 		doc.Schema = model.ToJSON(c.schema(t, typ, s))
 		all = append(all, doc)
 	}
-	add(model.TypeFiles, new(model.File), "A file whose content is rendered from a template.", `{"name": "motd", "path": "/etc/motd", "mode": "644"}`)
-	add(model.TypeDirectories, new(model.Directory), "A directory.", `{"name": "data", "path": "/srv/shop", "mode": "750"}`)
+	add(model.TypeFiles, new(model.File), "A file whose content is rendered from a template.",
+		`{"name": "motd", "path": "/etc/motd", "mode": "644"}`)
+	add(model.TypeDirectories, new(model.Directory), "A directory.",
+		`{"name": "data", "path": "/srv/shop", "mode": "750"}`)
 	add(model.TypePackages, new(model.Package), "A package.", `{"name": "nginx"}`)
 	add(model.TypeServices, new(model.Service), "A service that runs or is stopped.", `{"name": "nginx", "enabled": true}`)
 	add(model.TypeUsers, new(model.UserResource), "A user of the machine.", `{"name": "shop", "system": true}`)
 	add(model.TypeGroups, new(model.GroupResource), "A group of the machine.", `{"name": "shop"}`)
-	add(model.TypeRepositories, new(model.Repository), "A source of packages.", `{"name": "shop", "location": "https://packages.example.org/debian stable main"}`)
+	add(model.TypeRepositories, new(model.Repository), "A source of packages.",
+		`{"name": "shop", "location": "https://packages.example.org/debian stable main"}`)
 	for _, d := range collection.List() {
 		add(d.Name, d.New(), "", d.Example)
 	}
@@ -203,7 +209,8 @@ func TestCollectionsAreInSync(t *testing.T) {
 	var page strings.Builder
 	page.WriteString("# Collections: attributes\n\nThis page is generated from the Go types (`go generate ./api/spec`). " +
 		"[Collections](collections/README.md) explains how to use them.\n" +
-		"`muster application collection show NAME --schema` prints a JSON schema. Attributes marked *id* identify a resource, and can be templates only in format 2.\n")
+		"`muster application collection show NAME --schema` prints a JSON schema. " +
+		"Attributes marked *id* identify a resource, and can be templates only in format 2.\n")
 	escape := strings.NewReplacer("|", `\|`).Replace
 	for _, c := range generateCollections(t) {
 		lines = append(lines, string(model.ToJSON(c)))

@@ -26,20 +26,68 @@ func (o objects) rows() []Row {
 	one := o.collection + "{" + o.param + "}"
 	doc := Content{Type: o.doc}
 	rows := []Row{
-		{Name: o.route + ".list", Method: GET, Path: o.collection, Status: 200, Query: secretParams(o.list...), Response: Content{Type: o.doc, List: true},
-			Func: "List" + o.noun + "s", Doc: "returns every " + o.title + " that the caller may see."},
-		{Name: o.route + ".create", Method: POST, Path: o.collection, Status: 201, Query: o.create, Body: doc, Response: doc,
-			Func: "Create" + o.noun, Doc: "creates the " + o.title + " in the body."},
-		{Name: o.route + ".show", Method: GET, Path: one, Status: 200, Query: secretParams(o.show...), Response: doc,
-			Func: "Get" + o.noun, Doc: "returns one " + o.title + "."},
-		{Name: o.route + ".update", Method: PUT, Path: one, Status: 200, Query: append([]Param{forceParam()}, o.update...), Body: doc, Response: doc,
-			Func: "Update" + o.noun, Doc: "replaces the fields of one " + o.title + " that the body has."},
-		{Name: o.route + ".delete", Method: DELETE, Path: one, Status: 204, Query: o.remove,
-			Func: "Delete" + o.noun, Doc: "deletes one " + o.title + "."},
+		{
+			Name:     o.route + ".list",
+			Method:   GET,
+			Path:     o.collection,
+			Status:   200,
+			Query:    secretParams(o.list...),
+			Response: Content{Type: o.doc, List: true},
+			Func:     "List" + o.noun + "s",
+			Doc:      "returns every " + o.title + " that the caller may see.",
+		},
+		{
+			Name:     o.route + ".create",
+			Method:   POST,
+			Path:     o.collection,
+			Status:   201,
+			Query:    o.create,
+			Body:     doc,
+			Response: doc,
+			Func:     "Create" + o.noun,
+			Doc:      "creates the " + o.title + " in the body.",
+		},
+		{
+			Name:     o.route + ".show",
+			Method:   GET,
+			Path:     one,
+			Status:   200,
+			Query:    secretParams(o.show...),
+			Response: doc,
+			Func:     "Get" + o.noun,
+			Doc:      "returns one " + o.title + ".",
+		},
+		{
+			Name:     o.route + ".update",
+			Method:   PUT,
+			Path:     one,
+			Status:   200,
+			Query:    append([]Param{forceParam()}, o.update...),
+			Body:     doc,
+			Response: doc,
+			Func:     "Update" + o.noun,
+			Doc:      "replaces the fields of one " + o.title + " that the body has.",
+		},
+		{
+			Name:   o.route + ".delete",
+			Method: DELETE,
+			Path:   one,
+			Status: 204,
+			Query:  o.remove,
+			Func:   "Delete" + o.noun,
+			Doc:    "deletes one " + o.title + ".",
+		},
 	}
 	if o.renames {
-		rows = slices.Insert(rows, 4, Row{Name: o.route + ".rename", Method: PUT, Path: shortPath(one) + "/", Status: 200, Body: doc, Response: doc,
-			Doc: "renames one " + o.title + ". It is the same as the update."})
+		rows = slices.Insert(rows, 4, Row{
+			Name:     o.route + ".rename",
+			Method:   PUT,
+			Path:     shortPath(one) + "/",
+			Status:   200,
+			Body:     doc,
+			Response: doc,
+			Doc:      "renames one " + o.title + ". It is the same as the update.",
+		})
 	}
 	if o.doc == nil {
 		for i, r := range rows {
@@ -81,7 +129,11 @@ func pathOf(t model.Type) string {
 
 // shortPath returns a path with the contract's abbreviations.
 func shortPath(path string) string {
-	for _, s := range [][2]string{{"/organizations/{org}", "{O}"}, {"{O}/environments/{env}", "{E}"}, {"{E}/hosts/{host}", "{H}"}} {
+	for _, s := range [][2]string{
+		{"/organizations/{org}", "{O}"},
+		{"{O}/environments/{env}", "{E}"},
+		{"{E}/hosts/{host}", "{H}"},
+	} {
 		if path == s[0] || strings.HasPrefix(path, s[0]+"/") {
 			path = s[1] + path[len(s[0]):]
 		}

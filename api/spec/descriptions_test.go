@@ -19,7 +19,8 @@ import (
 
 //go:generate go test -run TestDescriptionsAreInSync . -update
 
-// TestDescriptionsAreInSync checks descriptions.json, which brings the comments and constants of the types into the OpenAPI document.
+// TestDescriptionsAreInSync checks descriptions.json, which brings the comments and constants of the types into the
+// OpenAPI document.
 func TestDescriptionsAreInSync(t *testing.T) {
 	source := readDescriptions(t)
 	used := map[string]bool{}
@@ -80,7 +81,8 @@ func describe(all map[string]spec.TypeDescription, pkg string, decl *ast.GenDecl
 			if fields, ok := s.Type.(*ast.StructType); ok {
 				for _, f := range fields.Fields.List {
 					comment := f.Comment
-					if comment == nil && len(f.Names) > 0 && strings.HasPrefix(f.Doc.Text(), f.Names[0].Name+" ") { // else it heads a group of fields
+					// Else it heads a group of fields.
+					if comment == nil && len(f.Names) > 0 && strings.HasPrefix(f.Doc.Text(), f.Names[0].Name+" ") {
 						comment = f.Doc
 					}
 					if comment != nil && len(f.Names) > 0 && f.Names[0].IsExported() {

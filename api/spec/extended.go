@@ -11,7 +11,9 @@ import (
 func extended() []Section {
 	return []Section{
 		{Extended, "Hostgroups", extendedHostgroups()},
-		{Extended, "Package and module properties", slices.Concat(propertyRows("packages/{pkg}", "applications.packages"), propertyRows("rpmmodules/{mod}", "applications.rpmmodules"))},
+		{Extended, "Package and module properties",
+			slices.Concat(propertyRows("packages/{pkg}", "applications.packages"),
+				propertyRows("rpmmodules/{mod}", "applications.rpmmodules"))},
 		{Extended, "Rpm modules and git repositories of an application", extendedApplicationParts()},
 		{Extended, "Orchestrations", extendedOrchestrations()},
 		{Extended, "Pipelines", extendedPipelines()},
@@ -22,26 +24,77 @@ func extended() []Section {
 
 func extendedHostgroups() []Row {
 	return slices.Concat(typeRows("hostgroup", objects{}), []Row{
-		{Name: "hostgroups.settings.list", Method: GET, Path: "{O}/hostgroups/{hg}/settings/", Status: 200, Response: listOf[model.Setting](),
-			Query: secretParams(keyParam()),
-			Func:  "ListHostgroupSettings", Doc: "returns the settings of a host group."},
-		{Name: "hostgroups.settings.create", Method: POST, Path: "{O}/hostgroups/{hg}/settings/", Status: 201, Body: jsonOf[model.Setting](),
-			Response: jsonOf[model.Setting](), Query: triggerParams(),
-			Func: "CreateHostgroupSetting", Doc: "adds a setting to a host group."},
-		{Name: "hostgroups.settings.show", Method: GET, Path: "{O}/hostgroups/{hg}/settings/{key}", Status: 200,
-			Response: jsonOf[model.Setting](), Query: secretParams(),
-			Func: "GetHostgroupSetting", Doc: "returns a setting of a host group."},
-		{Name: "hostgroups.settings.update", Method: PUT, Path: "{O}/hostgroups/{hg}/settings/{key}", Status: 200, Body: jsonOf[model.Setting](),
-			Response: jsonOf[model.Setting](), Query: triggerParams(forceParam()),
-			Func: "UpdateHostgroupSetting", Doc: "changes a setting of a host group."},
-		{Name: "hostgroups.settings.delete", Method: DELETE, Path: "{O}/hostgroups/{hg}/settings/{key}", Status: 204, Query: triggerParams(),
-			Func: "DeleteHostgroupSetting", Doc: "deletes a setting of a host group."},
-		{Name: "hostgroups.settings.bulk", Method: PUT, Path: "{O}/hostgroups/{hg}/settings/", Status: 200, Body: jsonOf[model.SettingBulk](),
-			Response: listOf[model.Setting](), Query: triggerParams(noDeleteParam()),
-			Func: "SetHostgroupSettings", Doc: "replaces the settings of a host group in one write, and returns them."},
-		{Name: "hostgroups.application_properties.list", Method: GET, Path: "{O}/hostgroups/{hg}/application_properties/", Status: 200,
-			Response: listOf[ResourceProperty](), Query: secretParams(),
-			Doc: "returns the properties of packages and modules of a host group. The list is empty, since these are not built."},
+		{
+			Name:     "hostgroups.settings.list",
+			Method:   GET,
+			Path:     "{O}/hostgroups/{hg}/settings/",
+			Status:   200,
+			Response: listOf[model.Setting](),
+			Query:    secretParams(keyParam()),
+			Func:     "ListHostgroupSettings",
+			Doc:      "returns the settings of a host group.",
+		},
+		{
+			Name:     "hostgroups.settings.create",
+			Method:   POST,
+			Path:     "{O}/hostgroups/{hg}/settings/",
+			Status:   201,
+			Body:     jsonOf[model.Setting](),
+			Response: jsonOf[model.Setting](),
+			Query:    triggerParams(),
+			Func:     "CreateHostgroupSetting",
+			Doc:      "adds a setting to a host group.",
+		},
+		{
+			Name:     "hostgroups.settings.show",
+			Method:   GET,
+			Path:     "{O}/hostgroups/{hg}/settings/{key}",
+			Status:   200,
+			Response: jsonOf[model.Setting](),
+			Query:    secretParams(),
+			Func:     "GetHostgroupSetting",
+			Doc:      "returns a setting of a host group.",
+		},
+		{
+			Name:     "hostgroups.settings.update",
+			Method:   PUT,
+			Path:     "{O}/hostgroups/{hg}/settings/{key}",
+			Status:   200,
+			Body:     jsonOf[model.Setting](),
+			Response: jsonOf[model.Setting](),
+			Query:    triggerParams(forceParam()),
+			Func:     "UpdateHostgroupSetting",
+			Doc:      "changes a setting of a host group.",
+		},
+		{
+			Name:   "hostgroups.settings.delete",
+			Method: DELETE,
+			Path:   "{O}/hostgroups/{hg}/settings/{key}",
+			Status: 204,
+			Query:  triggerParams(),
+			Func:   "DeleteHostgroupSetting",
+			Doc:    "deletes a setting of a host group.",
+		},
+		{
+			Name:     "hostgroups.settings.bulk",
+			Method:   PUT,
+			Path:     "{O}/hostgroups/{hg}/settings/",
+			Status:   200,
+			Body:     jsonOf[model.SettingBulk](),
+			Response: listOf[model.Setting](),
+			Query:    triggerParams(noDeleteParam()),
+			Func:     "SetHostgroupSettings",
+			Doc:      "replaces the settings of a host group in one write, and returns them.",
+		},
+		{
+			Name:     "hostgroups.application_properties.list",
+			Method:   GET,
+			Path:     "{O}/hostgroups/{hg}/application_properties/",
+			Status:   200,
+			Response: listOf[ResourceProperty](),
+			Query:    secretParams(),
+			Doc:      "returns the properties of packages and modules of a host group. The list is empty, since these are not built.",
+		},
 	})
 }
 
@@ -59,24 +112,59 @@ func propertyRows(path, route string) []Row {
 
 func extendedApplicationParts() []Row {
 	return slices.Concat(typeRows("rpmmodule", objects{}), typeRows("git", objects{}), []Row{
-		{Name: "host.applications.gits.install", Method: PUT, Path: "{H}/applications/{app}/gits/{git}/_install", Status: Planned},
+		{
+			Name:   "host.applications.gits.install",
+			Method: PUT,
+			Path:   "{H}/applications/{app}/gits/{git}/_install",
+			Status: Planned,
+		},
 	})
 }
 
 func extendedOrchestrations() []Row {
 	return slices.Concat(typeRows("orchestration", objects{}), []Row{
-		{Name: "orchestrations.clone", Method: PUT, Path: "{O}/orchestrations/{orch}/_clone", Status: 200,
-			Response: jsonOf[model.Orchestration](), Query: cloneParams(),
-			Func: "CloneOrchestration", Doc: "copies an orchestration."},
-		{Name: "orchestrations.run", Method: PUT, Path: "{O}/orchestrations/{orch}/_run", Status: 200,
-			Response: jsonOf[model.OrchestrationContext](), Query: waveParams(),
-			Func: "RunOrchestration", Doc: "starts a run of an orchestration on its hosts."},
-	}, runRows[model.OrchestrationContext]("{O}/orchestrations/{orch}/contexts/", "orchestrations.contexts", "an orchestration"), typeRows("orchestrationhandler", objects{}), []Row{
-		{Name: "host.orchestrations.list", Method: GET, Path: "{H}/orchestrations", Status: 200, Response: listOf[model.Orchestration](),
-			Query: []Param{obfuscateParam()}, Func: "ListHostOrchestrations", Doc: "returns the orchestrations that concern a host."},
-		{Name: "host.orchestrations.run", Method: PUT, Path: "{H}/orchestrations/{orch}/_run", Status: 200,
-			Response: jsonOf[model.OrchestrationContext](), Query: waveParams(),
-			Func: "RunHostOrchestration", Doc: "starts a run of an orchestration on one host."},
+		{
+			Name:     "orchestrations.clone",
+			Method:   PUT,
+			Path:     "{O}/orchestrations/{orch}/_clone",
+			Status:   200,
+			Response: jsonOf[model.Orchestration](),
+			Query:    cloneParams(),
+			Func:     "CloneOrchestration",
+			Doc:      "copies an orchestration.",
+		},
+		{
+			Name:     "orchestrations.run",
+			Method:   PUT,
+			Path:     "{O}/orchestrations/{orch}/_run",
+			Status:   200,
+			Response: jsonOf[model.OrchestrationContext](),
+			Query:    waveParams(),
+			Func:     "RunOrchestration",
+			Doc:      "starts a run of an orchestration on its hosts.",
+		},
+	}, runRows[model.OrchestrationContext]("{O}/orchestrations/{orch}/contexts/", "orchestrations.contexts",
+		"an orchestration"), typeRows("orchestrationhandler", objects{}), []Row{
+		{
+			Name:     "host.orchestrations.list",
+			Method:   GET,
+			Path:     "{H}/orchestrations",
+			Status:   200,
+			Response: listOf[model.Orchestration](),
+			Query:    []Param{obfuscateParam()},
+			Func:     "ListHostOrchestrations",
+			Doc:      "returns the orchestrations that concern a host.",
+		},
+		{
+			Name:     "host.orchestrations.run",
+			Method:   PUT,
+			Path:     "{H}/orchestrations/{orch}/_run",
+			Status:   200,
+			Response: jsonOf[model.OrchestrationContext](),
+			Query:    waveParams(),
+			Func:     "RunHostOrchestration",
+			Doc:      "starts a run of an orchestration on one host.",
+		},
 	})
 }
 
@@ -86,39 +174,125 @@ func runRows[T any](collection, route, of string) []Row {
 	noun := reflect.TypeFor[T]().Name()
 	doc := jsonOf[T]()
 	return []Row{
-		{Name: route + ".list", Method: GET, Path: collection, Status: 200, Response: listOf[T](),
-			Func: "List" + noun + "s", Doc: "returns the last 100 runs of " + of + ", the newest first."},
-		{Name: route + ".show", Method: GET, Path: one, Status: 200, Response: doc,
-			Func: "Get" + noun, Doc: "returns how far a run of " + of + " is."},
-		{Name: route + ".pause", Method: PUT, Path: one + "/_pause", Status: 200, Response: doc,
-			Func: "Pause" + noun, Doc: "keeps a run of " + of + " from beginning further operations."},
-		{Name: route + ".cancel", Method: PUT, Path: one + "/_cancel", Status: 200, Response: doc,
-			Func: "Cancel" + noun, Doc: "ends a run of " + of + " after the operations that have begun."},
-		{Name: route + ".resume", Method: PUT, Path: one + "/_resume", Status: 200, Response: doc,
-			Func: "Resume" + noun, Doc: "continues a run of " + of + " that is paused."},
-		{Name: route + ".restart", Method: PUT, Path: one + "/_restart", Status: 200, Body: jsonOf[model.RestartRequest](), Response: doc,
-			Func: "Restart" + noun, Doc: "continues a run of " + of + " at what has failed, or without it."},
+		{
+			Name:     route + ".list",
+			Method:   GET,
+			Path:     collection,
+			Status:   200,
+			Response: listOf[T](),
+			Func:     "List" + noun + "s",
+			Doc:      "returns the last 100 runs of " + of + ", the newest first.",
+		},
+		{
+			Name:     route + ".show",
+			Method:   GET,
+			Path:     one,
+			Status:   200,
+			Response: doc,
+			Func:     "Get" + noun,
+			Doc:      "returns how far a run of " + of + " is.",
+		},
+		{
+			Name:     route + ".pause",
+			Method:   PUT,
+			Path:     one + "/_pause",
+			Status:   200,
+			Response: doc,
+			Func:     "Pause" + noun,
+			Doc:      "keeps a run of " + of + " from beginning further operations.",
+		},
+		{
+			Name:     route + ".cancel",
+			Method:   PUT,
+			Path:     one + "/_cancel",
+			Status:   200,
+			Response: doc,
+			Func:     "Cancel" + noun,
+			Doc:      "ends a run of " + of + " after the operations that have begun.",
+		},
+		{
+			Name:     route + ".resume",
+			Method:   PUT,
+			Path:     one + "/_resume",
+			Status:   200,
+			Response: doc,
+			Func:     "Resume" + noun,
+			Doc:      "continues a run of " + of + " that is paused.",
+		},
+		{
+			Name:     route + ".restart",
+			Method:   PUT,
+			Path:     one + "/_restart",
+			Status:   200,
+			Body:     jsonOf[model.RestartRequest](),
+			Response: doc,
+			Func:     "Restart" + noun,
+			Doc:      "continues a run of " + of + " at what has failed, or without it.",
+		},
 	}
 }
 
 func extendedPipelines() []Row {
 	const stages = "{O}/pipelines/{pipe}/stages/"
 	return slices.Concat(typeRows("pipeline", objects{}), []Row{
-		{Name: "pipelines.clone", Method: PUT, Path: "{O}/pipelines/{pipe}/_clone", Status: 200, Response: jsonOf[model.Pipeline](), Query: cloneParams(),
-			Func: "ClonePipeline", Doc: "copies a pipeline."},
-		{Name: "pipelines.run", Method: PUT, Path: "{O}/pipelines/{pipe}/_run", Status: 200, Response: jsonOf[model.PipelineContext](),
-			Func: "RunPipeline", Doc: "starts a run of a pipeline."},
+		{
+			Name:     "pipelines.clone",
+			Method:   PUT,
+			Path:     "{O}/pipelines/{pipe}/_clone",
+			Status:   200,
+			Response: jsonOf[model.Pipeline](),
+			Query:    cloneParams(),
+			Func:     "ClonePipeline",
+			Doc:      "copies a pipeline.",
+		},
+		{
+			Name:     "pipelines.run",
+			Method:   PUT,
+			Path:     "{O}/pipelines/{pipe}/_run",
+			Status:   200,
+			Response: jsonOf[model.PipelineContext](),
+			Func:     "RunPipeline",
+			Doc:      "starts a run of a pipeline.",
+		},
 	}, runRows[model.PipelineContext]("{O}/pipelines/{pipe}/contexts/", "pipelines.contexts", "a pipeline"),
-		objects{collection: stages, route: "pipelines.stages", param: "stage", noun: "Stage", title: "stage", doc: reflect.TypeFor[model.Stage]()}.rows(),
-		objects{collection: stages + "{stage}/steps/", route: "pipelines.stages.steps", param: "step", noun: "Step", title: "step", doc: reflect.TypeFor[model.Step]()}.rows())
+		objects{
+			collection: stages,
+			route:      "pipelines.stages",
+			param:      "stage",
+			noun:       "Stage",
+			title:      "stage",
+			doc:        reflect.TypeFor[model.Stage](),
+		}.rows(),
+		objects{
+			collection: stages + "{stage}/steps/",
+			route:      "pipelines.stages.steps",
+			param:      "step",
+			noun:       "Step",
+			title:      "step",
+			doc:        reflect.TypeFor[model.Step](),
+		}.rows())
 }
 
 func extendedWebhooks() []Row {
 	return slices.Concat(typeRows("webhook", objects{}), []Row{
-		{Name: "webhooks.run", Method: PUT, Path: "{O}/webhooks/{hook}/_run", Status: 200, Response: jsonOf[model.WebhookResult](),
-			Func: "RunWebhook", Doc: "calls a webhook now, and returns the result."},
+		{
+			Name:     "webhooks.run",
+			Method:   PUT,
+			Path:     "{O}/webhooks/{hook}/_run",
+			Status:   200,
+			Response: jsonOf[model.WebhookResult](),
+			Func:     "RunWebhook",
+			Doc:      "calls a webhook now, and returns the result.",
+		},
 	}, typeRows("notification", objects{}), []Row{
-		{Name: "notifications.run", Method: PUT, Path: "{O}/notifications/{chan}/_run", Status: 200, Response: jsonOf[Done](),
-			Func: "TestNotificationChannel", Doc: "sends a test notice to a channel."},
+		{
+			Name:     "notifications.run",
+			Method:   PUT,
+			Path:     "{O}/notifications/{chan}/_run",
+			Status:   200,
+			Response: jsonOf[Done](),
+			Func:     "TestNotificationChannel",
+			Doc:      "sends a test notice to a channel.",
+		},
 	})
 }

@@ -16,8 +16,8 @@ type IgnoredField struct {
 	Remedy string // the commands that change it; "" if only the server sets it
 }
 
-// IgnoredFields returns the fields of its body that a route ignores, besides uuid, version and organization. They have the tag
-// readonly, or in an update the tag createonly.
+// IgnoredFields returns the fields of its body that a route ignores, besides uuid, version and organization. They have
+// the tag readonly, or in an update the tag createonly.
 func (r Row) IgnoredFields() (all []IgnoredField) {
 	if r.Body.Type == nil || r.Body.Type.Kind() != reflect.Struct {
 		return nil
@@ -41,7 +41,13 @@ func (r Row) IsUpdate() bool {
 func EmptyFields(t reflect.Type) map[string]json.RawMessage {
 	all := map[string]json.RawMessage{}
 	for _, f := range fieldsOf(t) {
-		empty := map[string]string{"string": `""`, "boolean": "false", "integer": "0", "array": "[]", "object": "{}"}[kindOf(f.typ)]
+		empty := map[string]string{
+			"string":  `""`,
+			"boolean": "false",
+			"integer": "0",
+			"array":   "[]",
+			"object":  "{}",
+		}[kindOf(f.typ)]
 		if f.typ.Kind() == reflect.Pointer {
 			empty = "null"
 		}

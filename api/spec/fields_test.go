@@ -15,8 +15,8 @@ import (
 // generatedFields separates what people write in docs/reference/applications.md from the tables of fields.
 const generatedFields = "<!-- From here on generated from the types in fsm/model: go generate ./api/spec -->\n"
 
-// TestApplicationFieldsAreInSync checks the tables of docs/reference/applications.md, which are made from the comments of the types. With the flag
-// -update it writes them.
+// TestApplicationFieldsAreInSync checks the tables of docs/reference/applications.md, which are made from the comments
+// of the types. With the flag -update it writes them.
 func TestApplicationFieldsAreInSync(t *testing.T) {
 	path := filepath.Join("..", "..", "docs", "reference", "applications.md")
 	page, err := os.ReadFile(path)
@@ -56,7 +56,12 @@ func fieldTables(t *testing.T) string {
 			case element.Kind() == reflect.Pointer:
 				element = element.Elem()
 			}
-			plain += map[reflect.Kind]string{reflect.String: "string", reflect.Bool: "true or false", reflect.Int: "number", reflect.Map: "object"}[element.Kind()]
+			plain += map[reflect.Kind]string{
+				reflect.String: "string",
+				reflect.Bool:   "true or false",
+				reflect.Int:    "number",
+				reflect.Map:    "object",
+			}[element.Kind()]
 			if element.Kind() == reflect.Struct {
 				if titles[element] == "" {
 					titles[element] = "`" + f.key + "`"

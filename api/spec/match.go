@@ -18,11 +18,16 @@ type node struct {
 }
 
 func newNode() *node {
-	return &node{literal: map[string]*node{}, param: map[string]*node{}, rest: map[string]Route{}, routes: map[string]Route{}}
+	return &node{
+		literal: map[string]*node{},
+		param:   map[string]*node{},
+		rest:    map[string]Route{},
+		routes:  map[string]Route{},
+	}
 }
 
-// NewMatcher returns a matcher. Literals take precedence over parameters. Of two routes with the same method and path the first
-// counts: a rename (PUT with a final slash) is the same as an update, since final slashes are ignored.
+// NewMatcher returns a matcher. Literals take precedence over parameters. Of two routes with the same method and path
+// the first counts: a rename (PUT with a final slash) is the same as an update, since final slashes are ignored.
 func NewMatcher(routes []Route) *Matcher {
 	m := &Matcher{root: newNode()}
 	for _, r := range routes {
@@ -61,9 +66,11 @@ func (m *Matcher) add(r Route) {
 	}
 }
 
-// Match returns the route for the path segments, and the path parameters. If there is no route for the method, allowed has the
-// methods of the path, or nothing if the path is unknown.
-func (m *Matcher) Match(method string, segments []string) (route Route, params map[string]string, allowed []string, ok bool) {
+// Match returns the route for the path segments, and the path parameters. If there is no route for the method, allowed
+// has the methods of the path, or nothing if the path is unknown.
+func (m *Matcher) Match(
+	method string, segments []string,
+) (route Route, params map[string]string, allowed []string, ok bool) {
 	params = map[string]string{}
 	seen := map[string]bool{}
 	route, ok = m.root.find(method, segments, params, seen)
@@ -108,8 +115,8 @@ func (n *node) find(method string, segs []string, params map[string]string, seen
 	return Route{}, false
 }
 
-// SplitPath splits an escaped path at slashes, then decodes each segment. It ignores empty segments, so final and double slashes
-// do not matter (contract section 1.1).
+// SplitPath splits an escaped path at slashes, then decodes each segment. It ignores empty segments, so final and
+// double slashes do not matter (contract section 1.1).
 func SplitPath(escaped string) ([]string, error) {
 	var segs []string
 	for s := range strings.SplitSeq(escaped, "/") {
@@ -125,7 +132,8 @@ func SplitPath(escaped string) ([]string, error) {
 	return segs, nil
 }
 
-// Path replaces the parameters in a pattern by their escaped values; {name...} keeps its slashes. Parameters without a value remain.
+// Path replaces the parameters in a pattern by their escaped values; {name...} keeps its slashes. Parameters without a
+// value remain.
 func Path(pattern string, params map[string]string) string {
 	segs := strings.Split(pattern, "/")
 	for i, s := range segs {

@@ -18,7 +18,8 @@ import (
 // jsonObject is a part of the OpenAPI document.
 type jsonObject = map[string]any
 
-// OpenAPI returns the built routes as an OpenAPI 3.1 document. The schemas are made from the Go types and their comments.
+// OpenAPI returns the built routes as an OpenAPI 3.1 document. The schemas are made from the Go types and their
+// comments.
 func OpenAPI() ([]byte, error) {
 	s := &schemas{types: map[string]reflect.Type{}, done: jsonObject{}}
 	if err := json.Unmarshal(descriptionsJSON, &s.described); err != nil {
@@ -39,24 +40,42 @@ func OpenAPI() ([]byte, error) {
 			paths[path][method] = s.operation(r, common)
 		}
 	}
-	problem := jsonObject{"description": "An error; its message says what to change.", "content": jsonObject{
-		ContentTypeProblem: jsonObject{"schema": s.of(reflect.TypeFor[Problem](), false)}}}
+	problem := jsonObject{
+		"description": "An error; its message says what to change.",
+		"content": jsonObject{
+			ContentTypeProblem: jsonObject{"schema": s.of(reflect.TypeFor[Problem](), false)}},
+	}
 	s.of(reflect.TypeFor[model.Plan](), false) // only the description of dry_run refers to it
 	doc := []struct {
 		key   string
 		value any
 	}{
 		{"openapi", "3.1.0"},
-		{"info", jsonObject{"title": "Muster", "version": "1", "license": jsonObject{"name": "see LICENSE"},
-			"description": "Organizations, environments, hosts, applications and their settings. Generated from the route table; the API contract describes the routes."}},
+		{"info", jsonObject{
+			"title":   "Muster",
+			"version": "1",
+			"license": jsonObject{"name": "see LICENSE"},
+			"description": "Organizations, environments, hosts, applications and their settings. " +
+				"Generated from the route table; the API contract describes the routes.",
+		}},
 		{"servers", []jsonObject{{"url": "/api"}}},
-		{"security", []jsonObject{{"basic": []string{}}, {"bearer": []string{}}, {"applicationKey": []string{}}, {"session": []string{}}}},
-		{"components", jsonObject{"schemas": s.done, "responses": jsonObject{"Problem": problem}, "parameters": common, "securitySchemes": jsonObject{
-			"basic":          jsonObject{"type": "http", "scheme": "basic"},
-			"bearer":         jsonObject{"type": "http", "scheme": "bearer", "description": "The token of an application key."},
-			"applicationKey": jsonObject{"type": "apiKey", "in": "header", "name": HeaderAppKey},
-			"session":        jsonObject{"type": "apiKey", "in": "header", "name": HeaderJWT},
-		}}},
+		{"security", []jsonObject{
+			{"basic": []string{}},
+			{"bearer": []string{}},
+			{"applicationKey": []string{}},
+			{"session": []string{}},
+		}},
+		{"components", jsonObject{
+			"schemas":    s.done,
+			"responses":  jsonObject{"Problem": problem},
+			"parameters": common,
+			"securitySchemes": jsonObject{
+				"basic":          jsonObject{"type": "http", "scheme": "basic"},
+				"bearer":         jsonObject{"type": "http", "scheme": "bearer", "description": "The token of an application key."},
+				"applicationKey": jsonObject{"type": "apiKey", "in": "header", "name": HeaderAppKey},
+				"session":        jsonObject{"type": "apiKey", "in": "header", "name": HeaderJWT},
+			},
+		}},
 	}
 	var b bytes.Buffer
 	b.WriteByte('{')
@@ -91,8 +110,8 @@ func sortedKeys[V any](m map[string]V) []string {
 	return keys
 }
 
-// OpenPath returns the path of a route in the OpenAPI document: without double and final slashes, and without the dots of a
-// parameter that takes the rest.
+// OpenPath returns the path of a route in the OpenAPI document: without double and final slashes, and without the dots
+// of a parameter that takes the rest.
 func (r Route) OpenPath() string {
 	var segs []string
 	for seg := range strings.SplitSeq(r.Pattern, "/") {
@@ -106,8 +125,12 @@ func (r Route) OpenPath() string {
 // operation returns the operation of a route. It adds the route's parameters to common.
 func (s *schemas) operation(r Route, common map[string]jsonObject) jsonObject {
 	op := jsonObject{
-		"operationId": strings.Trim(r.Name+"."+r.Level, "."), "tags": []string{r.Section}, "summary": cmp.Or(r.Func, r.Name),
-		"description": r.Description(), "responses": s.responses(r), "parameters": parameters(r, common),
+		"operationId": strings.Trim(r.Name+"."+r.Level, "."),
+		"tags":        []string{r.Section},
+		"summary":     cmp.Or(r.Func, r.Name),
+		"description": r.Description(),
+		"responses":   s.responses(r),
+		"parameters":  parameters(r, common),
 	}
 	if body := s.content(r.Body, true); len(body) > 0 {
 		op["requestBody"] = jsonObject{"content": body}
@@ -122,7 +145,8 @@ func refTo(kind, name string) jsonObject {
 	return jsonObject{"$ref": "#/components/" + kind + "/" + name}
 }
 
-// parameters returns the parameters of the path, the query and the header. Those that are equal in many routes refer to common.
+// parameters returns the parameters of the path, the query and the header. Those that are equal in many routes refer to
+// common.
 func parameters(r Route, common map[string]jsonObject) []jsonObject {
 	var all []jsonObject
 	for _, p := range r.PathParams() {
@@ -173,14 +197,17 @@ func (p Param) openAPI(in string) jsonObject {
 func headerParameters() map[string]jsonObject {
 	header := func(name, doc string) jsonObject { return param[string](name, doc).openAPI("header") }
 	return map[string]jsonObject{
-		"requestId":      header(HeaderRequestID, "ID of the request in the response and in the log."),
-		"ifNoneMatch":    header("If-None-Match", "ETags that the caller has, or * for any. If one is current, a read gets 304, and a write gets 412."),
-		"ifMatch":        header("If-Match", "ETag of the last read. The write gets 412 if the object has changed."),
-		"idempotencyKey": header(HeaderIdempotencyKey, "16 to 128 characters. The write is done once, even if it is sent again with this key."),
+		"requestId": header(HeaderRequestID, "ID of the request in the response and in the log."),
+		"ifNoneMatch": header("If-None-Match",
+			"ETags that the caller has, or * for any. If one is current, a read gets 304, and a write gets 412."),
+		"ifMatch": header("If-Match", "ETag of the last read. The write gets 412 if the object has changed."),
+		"idempotencyKey": header(HeaderIdempotencyKey,
+			"16 to 128 characters. The write is done once, even if it is sent again with this key."),
 	}
 }
 
-// problems returns the statuses of errors. A built route responds with 501 if the server runs without a part that the route needs.
+// problems returns the statuses of errors. A built route responds with 501 if the server runs without a part that the
+// route needs.
 func problems(r Route) []int {
 	all := []int{400, 401, 403, 404, 414, 429, 500, 501, 503}
 	if r.Method == GET {
@@ -197,8 +224,9 @@ func problems(r Route) []int {
 	return all
 }
 
-// responses returns the possible responses of a route, by status. It leaves out the plan of a dry run: OpenAPI cannot tie a response to a
-// parameter, so generated clients would have to check each result of a write for being a plan. The same holds for a stored request.
+// responses returns the possible responses of a route, by status. It leaves out the plan of a dry run: OpenAPI cannot
+// tie a response to a parameter, so generated clients would have to check each result of a write for being a plan. The
+// same holds for a stored request.
 func (s *schemas) responses(r Route) jsonObject {
 	out := jsonObject{}
 	for _, status := range problems(r) {
@@ -225,7 +253,11 @@ func (s *schemas) content(c Content, input bool) map[string]jsonObject {
 	case "":
 	case MediaForm:
 		file := jsonObject{"type": "string", "contentMediaType": MediaBytes, "description": "Content of the file."}
-		out[c.Media] = jsonObject{"schema": jsonObject{"type": "object", "properties": jsonObject{"file": file}, "required": []string{"file"}}}
+		out[c.Media] = jsonObject{"schema": jsonObject{
+			"type":       "object",
+			"properties": jsonObject{"file": file},
+			"required":   []string{"file"},
+		}}
 	default:
 		out[c.Media] = jsonObject{}
 	}

@@ -116,7 +116,8 @@ func TestOperationsAndParametersHaveDescriptions(t *testing.T) {
 func TestOperationsHaveOneSuccessAndNoPlan(t *testing.T) {
 	for path, ops := range readDocument(t).Paths {
 		for method, op := range ops {
-			if text := fmt.Sprint(op.Responses); strings.Contains(text, "schemas/Plan]") || (op.Responses["200"] != nil && op.Responses["201"] != nil) {
+			if text := fmt.Sprint(op.Responses); strings.Contains(text, "schemas/Plan]") ||
+				(op.Responses["200"] != nil && op.Responses["201"] != nil) {
 				t.Errorf("%s %s has the responses %s", method, path, text)
 			}
 		}
@@ -132,7 +133,8 @@ func TestSchemasAndPropertiesHaveDescriptions(t *testing.T) {
 			}
 		}
 		if s.Description == "" || len(missing) > 0 {
-			t.Errorf("%s has the description %q; comment the fields %v, and run go generate ./api/spec", name, s.Description, missing)
+			t.Errorf("%s has the description %q; comment the fields %v, and run go generate ./api/spec",
+				name, s.Description, missing)
 		}
 	}
 }
@@ -144,11 +146,14 @@ func TestSchemasHaveEnumsAndReadOnlyFields(t *testing.T) {
 		value            any // one of the enum; nil if there is none
 		readOnly         bool
 	}{
-		{"Host", "state", "READY", true}, {"HostInput", "state", "READY", true}, {"Host", "uuid", nil, true}, {"Host", "name", nil, false},
-		{"HostInput", "drift", "enforce", false}, {"Problem", "code", "not_found", false}, {"Run", "state", "superseded", false},
+		{"Host", "state", "READY", true}, {"HostInput", "state", "READY", true},
+		{"Host", "uuid", nil, true}, {"Host", "name", nil, false},
+		{"HostInput", "drift", "enforce", false}, {"Problem", "code", "not_found", false},
+		{"Run", "state", "superseded", false},
 	} {
 		p, ok := all[c.schema].Properties[c.property]
-		if !ok || p.ReadOnly != c.readOnly || (p.Enum != nil) != (c.value != nil) || (c.value != nil && !slices.Contains(p.Enum, c.value)) {
+		if !ok || p.ReadOnly != c.readOnly || (p.Enum != nil) != (c.value != nil) ||
+			(c.value != nil && !slices.Contains(p.Enum, c.value)) {
 			t.Errorf("%s.%s is %+v", c.schema, c.property, p)
 		}
 	}

@@ -10,8 +10,8 @@ import (
 	"github.com/muster-hq/muster/fsm/model"
 )
 
-// Page returns at most limit items after a sort key, ordered by identifier. last is the sort key of the last item, and more
-// reports whether there are items after it.
+// Page returns at most limit items after a sort key, ordered by identifier. last is the sort key of the last item, and
+// more reports whether there are items after it.
 func (l List[T]) Page(after string, limit int) (page any, last string, more bool) {
 	type placed struct {
 		place string
@@ -37,14 +37,14 @@ func (l List[T]) Page(after string, limit int) (page any, last string, more bool
 	return out, last, more
 }
 
-// identifiers returns the fields that can identify an item in its collection (contract section 1.1), in order of preference.
-// Names come before ids, which is the order that people expect.
+// identifiers returns the fields that can identify an item in its collection (contract section 1.1), in order of
+// preference. Names come before ids, which is the order that people expect.
 func identifiers() []string {
 	return []string{"OrderNum", "Name", "Key", "Application", "Username", "ID", "UUID"}
 }
 
-// SortKey returns the sort key of an item in its list: its identifier, and what distinguishes it from others with the same one.
-// It is "" for items without an identifier.
+// SortKey returns the sort key of an item in its list: its identifier, and what distinguishes it from others with the
+// same one. It is "" for items without an identifier.
 func SortKey(item any) string {
 	if own, ok := item.(interface{ sortKey() string }); ok {
 		return own.sortKey()

@@ -10,10 +10,13 @@ import (
 // What lists hold has places that part any two items.
 func TestPlacesDiffer(t *testing.T) {
 	for name, two := range map[string][2]any{
-		"hosts":         {model.Host{Name: "a"}, model.Host{Name: "b"}},
-		"settings":      {model.Setting{Key: "a"}, model.Setting{Key: "b"}},
-		"contexts":      {model.ApplicationContext{Application: "a"}, model.ApplicationContext{Application: "b"}},
-		"compliance":    {model.ComplianceError{Name: "x", Application: "a", Type: "s"}, model.ComplianceError{Name: "x", Application: "a", Type: "t"}},
+		"hosts":    {model.Host{Name: "a"}, model.Host{Name: "b"}},
+		"settings": {model.Setting{Key: "a"}, model.Setting{Key: "b"}},
+		"contexts": {model.ApplicationContext{Application: "a"}, model.ApplicationContext{Application: "b"}},
+		"compliance": {
+			model.ComplianceError{Name: "x", Application: "a", Type: "s"},
+			model.ComplianceError{Name: "x", Application: "a", Type: "t"},
+		},
 		"invitations":   {model.Invitation{Username: "u", UUID: "1"}, model.Invitation{Username: "u", UUID: "2"}},
 		"join tokens":   {spec.JoinToken{ID: "1"}, spec.JoinToken{ID: "2"}},
 		"enroll tokens": {spec.EnrollToken{ID: "1"}, spec.EnrollToken{ID: "2"}},

@@ -38,7 +38,8 @@ func (r Row) HasQuery(name string) bool {
 	return slices.ContainsFunc(r.Query, func(p Param) bool { return p.Name == name })
 }
 
-// MasksSecrets reports whether a route takes the parameter obfuscate. Every route does that responds with settings or parameters.
+// MasksSecrets reports whether a route takes the parameter obfuscate. Every route does that responds with settings or
+// parameters.
 func (r Row) MasksSecrets() bool {
 	holds := func(t reflect.Type) bool {
 		return t == reflect.TypeFor[model.Setting]() || t == reflect.TypeFor[model.Parameter]()
@@ -47,7 +48,9 @@ func (r Row) MasksSecrets() bool {
 	if t == nil || t.Kind() != reflect.Struct || holds(t) || r.HasQuery("obfuscate") {
 		return holds(t) || r.HasQuery("obfuscate")
 	}
-	return slices.ContainsFunc(fieldsOf(t), func(f field) bool { return f.typ.Kind() == reflect.Slice && holds(f.typ.Elem()) })
+	return slices.ContainsFunc(fieldsOf(t), func(f field) bool {
+		return f.typ.Kind() == reflect.Slice && holds(f.typ.Elem())
+	})
 }
 
 // Params returns all query parameters of a route: its own, then those that all such routes have.
@@ -59,10 +62,12 @@ func (r Route) Params() []Param {
 		common = []Param{
 			param[string]("index", "EPOCH-INDEX of an earlier response: respond from a state that is at least as new."),
 			param[time.Duration]("wait", "With index: wait up to this long for a response that differs."),
-			param[string]("consistency", "With stale, the node responds at once from its own state, which may be old.", "linearizable", "stale"),
+			param[string]("consistency", "With stale, the node responds at once from its own state, which may be old.",
+				"linearizable", "stale"),
 		}
 		if strings.HasPrefix(r.Pattern, hostPath) {
-			common = append(common, param[string]("host_id", "Read the host with this ID, even if it no longer has the name and environment in the path."))
+			common = append(common, param[string]("host_id",
+				"Read the host with this ID, even if it no longer has the name and environment in the path."))
 		}
 		if r.Response.List && !r.Response.Unpaged {
 			common = pageParams(common...)
@@ -76,10 +81,12 @@ func (r Route) Params() []Param {
 		common = append(common, obfuscateParam())
 	}
 	if r.Method != GET || r.Writes {
-		common = append(common, param[bool]("dry_run", "Change nothing. The response then has status 200 and the schema Plan, in place of the usual one."))
+		common = append(common, param[bool]("dry_run",
+			"Change nothing. The response then has status 200 and the schema Plan, in place of the usual one."))
 	}
 	if (r.Method != GET || r.Writes) && !r.NoTransaction {
-		common = append(common, param[string](ParamPlan, "ID of the plan that a dry run of this request has returned. If the write would now do something else, the status is 409."))
+		common = append(common, param[string](ParamPlan, "ID of the plan that a dry run of this request has returned. "+
+			"If the write would now do something else, the status is 409."))
 	}
 	return slices.Concat(r.Query, slices.DeleteFunc(common, func(p Param) bool { return r.HasQuery(p.Name) }))
 }
@@ -87,14 +94,21 @@ func (r Route) Params() []Param {
 // PathParams returns the parameters of the path, in order.
 func (r Route) PathParams() []Param {
 	docs := map[string]string{
-		"id": "ID of the object, as its list shows it.", "name": "Name of the object.", "key": "Key of the setting, or name of the application key.",
+		"id": "ID of the object, as its list shows it.", "name": "Name of the object.",
+		"key":          "Key of the setting, or name of the application key.",
 		"organization": "Name of the organization.", "group": "Name of the group.", "file": "Name of the file or resource.",
-		"param": "Name of the parameter.", "svc": "Name of the service.", "pkg": "Name of the package.", "tree": "Name of the tree.",
-		"type": "Collection of the resource, such as files.", "coll": "Collection of the sensor, such as hosts.", "sensor": "Name of the sensor.",
-		"num": "Number of the change.", "rollout": "ID of the rollout.", "flavor": "Name of the flavor.", "run": "ID of the run.",
-		"ctx": "ID of the run.", "stage": "Name of the stage.", "step": "Name of the step.", "request": "ID of the stored request.",
+		"param": "Name of the parameter.", "svc": "Name of the service.",
+		"pkg": "Name of the package.", "tree": "Name of the tree.",
+		"type": "Collection of the resource, such as files.", "coll": "Collection of the sensor, such as hosts.",
+		"sensor": "Name of the sensor.",
+		"num":    "Number of the change.", "rollout": "ID of the rollout.",
+		"flavor": "Name of the flavor.", "run": "ID of the run.",
+		"ctx": "ID of the run.", "stage": "Name of the stage.", "step": "Name of the step.",
+		"request": "ID of the stored request.",
 		"command": "Name of the inventory command.", "design": "Name of the design document.", "view": "Name of the view.",
-		"uuid": "ID or name of the application.", "token": "Secret of the link.", "link": "Secret of the machine's installer.", "status": "What the installer reports: started, step, question, done or failed.",
+		"uuid": "ID or name of the application.", "token": "Secret of the link.",
+		"link":   "Secret of the machine's installer.",
+		"status": "What the installer reports: started, step, question, done or failed.",
 	}
 	for _, t := range model.Types() {
 		if docs[t.Param] == "" {
@@ -115,7 +129,8 @@ func (r Route) PathParams() []Param {
 }
 
 func pageParams(more ...Param) []Param {
-	return append(more, param[int]("limit", "Return at most this many items."), param[string]("cursor", "Continue after the response that has this cursor."))
+	return append(more, param[int]("limit", "Return at most this many items."),
+		param[string]("cursor", "Continue after the response that has this cursor."))
 }
 
 func waveParams(more ...Param) []Param {
@@ -123,18 +138,21 @@ func waveParams(more ...Param) []Param {
 		param[string]("batch", "Reach the hosts in waves of this size: a number, or a percentage such as 25%."),
 		param[int]("max_failures", "Stop the rollout when this many hosts have failed."),
 		param[string]("canary", "Host that gets the change first, and alone."),
-		param[string]("check", "Shell command that must succeed on each host after its work. It is repeated for up to 5 minutes."),
+		param[string]("check",
+			"Shell command that must succeed on each host after its work. It is repeated for up to 5 minutes."),
 		param[string]("soak", "Watch each host for this long after its check, such as 10m, and check it again."))
 }
 
 func secretParams(more ...Param) []Param {
-	return append(more, param[bool]("secret_only", "Show only secret settings."), param[bool]("no_secret", "Omit secret settings."), obfuscateParam())
+	return append(more, param[bool]("secret_only", "Show only secret settings."),
+		param[bool]("no_secret", "Omit secret settings."), obfuscateParam())
 }
 
 func triggerParams(more ...Param) []Param {
 	return append(more,
 		param[bool]("trigger_application_handler", "Run the handlers of applications; true by default."),
-		param[bool]("trigger_orchestration_handler", "Start the orchestrations whose handlers name the setting; true by default."))
+		param[bool]("trigger_orchestration_handler",
+			"Start the orchestrations whose handlers name the setting; true by default."))
 }
 
 // periodParams returns the parameters that select a period.
@@ -163,7 +181,8 @@ func logParams() []Param { return pageParams(periodParams(textParam(), orderPara
 
 func eventParams() []Param {
 	return []Param{
-		param[string]("after", `Cursor of an event or of a response, or "now". Without it, a list starts with the oldest event. A cursor that is too old gets 410.`),
+		param[string]("after",
+			`Cursor of an event or of a response, or "now". Without it, a list starts with the oldest event. A cursor that is too old gets 410.`),
 		param[time.Duration]("wait", "If there is no event, wait up to this long for one."),
 		param[int]("limit", "Return at most this many events."),
 	}
@@ -171,7 +190,8 @@ func eventParams() []Param {
 
 // fleetParams returns the parameters of lists over all hosts.
 func fleetParams(more ...Param) []Param {
-	return pageParams(append(more, selectorParam(), param[string]("sort", "Key to sort by."), param[string]("group", "Key to group by."),
+	return pageParams(append(more, selectorParam(), param[string]("sort", "Key to sort by."),
+		param[string]("group", "Key to group by."),
 		param[int]("offset", "Skip this many items."))...)
 }
 

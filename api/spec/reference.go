@@ -10,11 +10,15 @@ import (
 func Reference() string {
 	var b strings.Builder
 	b.WriteString("# REST API: routes\n\n")
-	b.WriteString("This page is generated from the route table in `api/spec` (`go generate ./api/spec`). The routes are described in\n" +
-		"[the contract](api-contract.md). All paths are below the API root, `/api`. A final `/` and double ones are ignored.\n" +
-		"`{O}`, `{E}` and `{H}` are the paths of an organization, an environment and a host. Every write accepts `dry_run=true`: it\n" +
+	b.WriteString("This page is generated from the route table in `api/spec` (`go generate ./api/spec`). " +
+		"The routes are described in\n" +
+		"[the contract](api-contract.md). All paths are below the API root, `/api`. " +
+		"A final `/` and double ones are ignored.\n" +
+		"`{O}`, `{E}` and `{H}` are the paths of an organization, an environment and a host. " +
+		"Every write accepts `dry_run=true`: it\n" +
 		"returns a Plan with status 200, and changes nothing (contract section 7.8).\n\n" +
-		"[openapi.json](openapi.json) describes each parameter and field. It omits [the routes that are not built](compatibility.md#what-is-not-built-of-comodit), which respond with 501.\n" +
+		"[openapi.json](openapi.json) describes each parameter and field. " +
+		"It omits [the routes that are not built](compatibility.md#what-is-not-built-of-comodit), which respond with 501.\n" +
 		"The Go methods are those of `api/client`.\n\n")
 	built := map[Part]int{}
 	planned := map[Part]int{}
@@ -33,7 +37,8 @@ func Reference() string {
 	for _, r := range Routes() {
 		if title := string(r.Part) + ": " + r.Section; title != section {
 			section = title
-			fmt.Fprintf(&b, "\n## %s\n\n| Method | Path | Status | Name | Go method | Query | Body | Response | Description |\n|---|---|---|---|---|---|---|---|---|\n", title)
+			fmt.Fprintf(&b, "\n## %s\n\n| Method | Path | Status | Name | Go method | Query | Body | Response | Description "+
+				"|\n|---|---|---|---|---|---|---|---|---|\n", title)
 		}
 		var query []string
 		for _, p := range r.Query {

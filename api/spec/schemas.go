@@ -43,8 +43,8 @@ func schemaName(t reflect.Type) string {
 	return t.Name()
 }
 
-// schemas creates the JSON schemas of Go types. A type has one for responses and one for bodies, since a body may omit any field,
-// and may have null and unknown fields (contract section 1.6).
+// schemas creates the JSON schemas of Go types. A type has one for responses and one for bodies, since a body may omit
+// any field, and may have null and unknown fields (contract section 1.6).
 type schemas struct {
 	described map[string]TypeDescription // by TypeKey
 	types     map[string]reflect.Type    // by the name of their schema
@@ -89,21 +89,25 @@ func fieldsOf(t reflect.Type) []field {
 			}
 			all = append(all, fieldsOf(inner)...)
 		case f.IsExported() && name != "-":
-			all = append(all, field{cmp.Or(name, f.Name), f.Name, f.Type, t, f.Tag, strings.Contains(options, "omitempty") || strings.Contains(options, "omitzero")})
+			all = append(all, field{
+				cmp.Or(name, f.Name), f.Name, f.Type, t, f.Tag,
+				strings.Contains(options, "omitempty") || strings.Contains(options, "omitzero"),
+			})
 		}
 	}
 	return all
 }
 
-// readOnly reports whether the server sets the field, and ignores it in a body. The tag readonly says so, except for the fields
-// that all stored objects have.
+// readOnly reports whether the server sets the field, and ignores it in a body. The tag readonly says so, except for
+// the fields that all stored objects have.
 func (f field) readOnly() bool {
 	_, stored := f.owner.FieldByName("UUID")
-	return f.tag.Get("readonly") == "true" || (stored && (f.name == "uuid" || f.name == "version" || f.name == "organization"))
+	return f.tag.Get("readonly") == "true" ||
+		(stored && (f.name == "uuid" || f.name == "version" || f.name == "organization"))
 }
 
-// object returns the schema of a struct. In a response, a struct that keeps unknown fields allows any, and requires only its name.
-// Handlers need no name.
+// object returns the schema of a struct. In a response, a struct that keeps unknown fields allows any, and requires
+// only its name. Handlers need no name.
 func (s *schemas) object(t reflect.Type, input bool) jsonObject {
 	_, preserves := t.FieldByName("preserved")
 	properties := jsonObject{}
@@ -135,7 +139,8 @@ func (s *schemas) object(t reflect.Type, input bool) jsonObject {
 // orTemplate returns the schema of a field that may be a template in an application of format 2.
 func orTemplate(schema jsonObject) jsonObject {
 	kind := fmt.Sprint(schema["type"])
-	if (strings.Contains(kind, "string") && schema["enum"] == nil) || (schema["type"] == nil && schema["anyOf"] == nil && schema["$ref"] == nil) {
+	if (strings.Contains(kind, "string") && schema["enum"] == nil) ||
+		(schema["type"] == nil && schema["anyOf"] == nil && schema["$ref"] == nil) {
 		return schema
 	}
 	out := jsonObject{"anyOf": []any{schema, jsonObject{"type": "string", "pattern": `\$\{|<#`}}}
@@ -164,7 +169,8 @@ func (s *schemas) property(f field, input, preserves bool) jsonObject {
 	if f.readOnly() {
 		schema["readOnly"] = true
 	}
-	if doc := cmp.Or(s.described[TypeKey(f.owner)].Fields[f.goName], commonDescription(f.name), s.described[TypeKey(t)].Doc); doc != "" {
+	if doc := cmp.Or(s.described[TypeKey(f.owner)].Fields[f.goName], commonDescription(f.name),
+		s.described[TypeKey(t)].Doc); doc != "" {
 		schema["description"] = doc
 	}
 	return schema
@@ -176,11 +182,16 @@ func commonDescription(name string) string {
 		"uuid": "Unique ID, which never changes.", "id": "Unique ID.", "version": "Grows with each update.",
 		"name": "Name.", "description": "Description for people.",
 		"organization": "Name of the organization.", "environment": "Name of the environment.", "host": "Name of the host.",
-		"application": "Name of the application.", "platform": "Name of the platform.", "distribution": "Name of the distribution.",
-		"settings": "Settings at this level.", "username": "Name with which the user logs in.", "actor": "User or key that caused it.",
-		"count": "Number of items.", "items": "The items.", "cursor": "Value of the parameter cursor that returns what follows.",
-		"created": "When it was created.", "started": "When it started.", "ended": "When it ended.", "expires": "When it expires.",
-		"time": "When it happened.", "timestamp": "When it happened.", "message": "Message for people.", "error": "Why it failed.",
+		"application": "Name of the application.", "platform": "Name of the platform.",
+		"distribution": "Name of the distribution.",
+		"settings":     "Settings at this level.", "username": "Name with which the user logs in.",
+		"actor": "User or key that caused it.",
+		"count": "Number of items.", "items": "The items.",
+		"cursor":  "Value of the parameter cursor that returns what follows.",
+		"created": "When it was created.", "started": "When it started.",
+		"ended": "When it ended.", "expires": "When it expires.",
+		"time": "When it happened.", "timestamp": "When it happened.",
+		"message": "Message for people.", "error": "Why it failed.",
 		"orderNum": "Number, which gives the order.",
 	}[name]
 }
@@ -205,7 +216,8 @@ func kindOf(t reflect.Type) string {
 		return "string"
 	case reflect.Bool:
 		return "boolean"
-	case reflect.Int, reflect.Int8, reflect.Int16, reflect.Int32, reflect.Int64, reflect.Uint, reflect.Uint8, reflect.Uint16, reflect.Uint32, reflect.Uint64:
+	case reflect.Int, reflect.Int8, reflect.Int16, reflect.Int32, reflect.Int64, reflect.Uint, reflect.Uint8,
+		reflect.Uint16, reflect.Uint32, reflect.Uint64:
 		return "integer"
 	case reflect.Float32, reflect.Float64:
 		return "number"

@@ -38,8 +38,8 @@ type Row struct {
 	Path   string // with abbreviations: {O}, {E}, {H}, and others for rows that exist at several levels
 	Status int    // of success (contract section 1.4), or Planned
 
-	// Func names the method of the Go client; "" if it has none. Doc says what the route does, as a sentence that follows this name.
-	// In a row with several levels, {Level} in Func and {level} in Doc stand for the level.
+	// Func names the method of the Go client; "" if it has none. Doc says what the route does, as a sentence that follows
+	// this name. In a row with several levels, {Level} in Func and {level} in Doc stand for the level.
 	Func, Doc string
 
 	Query          []Param // besides the parameters that all such routes have: see Route.Params
@@ -61,7 +61,8 @@ type Section struct {
 
 // Sections returns the whole table, in the order of the contract.
 func Sections() []Section {
-	return slices.Concat(core(), extended(), own(), rollouts(), storedRequests(), answers(), fleet(), inventory(), hostSessions(), ownSiteRoutes(), account())
+	return slices.Concat(core(), extended(), own(), rollouts(), storedRequests(), answers(), fleet(),
+		inventory(), hostSessions(), ownSiteRoutes(), account())
 }
 
 const (
@@ -76,7 +77,8 @@ func levels() map[string]func(t model.Type) bool {
 		return func(t model.Type) bool { return slices.Contains(names, t.Name) }
 	}
 	return map[string]func(t model.Type) bool{
-		"{S}": func(t model.Type) bool { return t.Settings && t.Name != "hostgroup" }, // the contract has separate rows for host groups
+		// The contract has separate rows for host groups.
+		"{S}": func(t model.Type) bool { return t.Settings && t.Name != "hostgroup" },
 		"{T}": func(t model.Type) bool { return t.Files },
 		"{P}": func(t model.Type) bool { return t.Picture },
 		"{K}": func(t model.Type) bool { return t.Picture },

@@ -78,7 +78,8 @@ func TestConcreteEndpointsCountAsThePageSays(t *testing.T) {
 		}
 	}
 	if count[spec.Core] != 237 || count[spec.Extended] != 138 {
-		t.Errorf("concrete endpoints: CORE %d, EXTENDED %d; the page says 237 and 138", count[spec.Core], count[spec.Extended])
+		t.Errorf("concrete endpoints: CORE %d, EXTENDED %d; the page says 237 and 138",
+			count[spec.Core], count[spec.Extended])
 	}
 }
 
@@ -100,7 +101,9 @@ func TestEveryRouteIsFound(t *testing.T) {
 	m := spec.NewMatcher(spec.Routes())
 	names := regexp.MustCompile(`\{(\w+)(\.\.\.)?\}`)
 	for _, r := range spec.Routes() {
-		for _, path := range []string{r.Pattern, r.Pattern + "/", strings.TrimSuffix(r.Pattern, "/"), strings.ReplaceAll(r.Pattern, "/", "//")} {
+		for _, path := range []string{
+			r.Pattern, r.Pattern + "/", strings.TrimSuffix(r.Pattern, "/"), strings.ReplaceAll(r.Pattern, "/", "//"),
+		} {
 			path = names.ReplaceAllString(path, "v-$1")
 			segs, err := spec.SplitPath(path)
 			if err != nil {
@@ -134,10 +137,14 @@ func TestMatch(t *testing.T) {
 		{"GET", "/organizations/o/groups/tree", "groups.tree.show", "org", "o"},
 		{"GET", "/organizations/o/groups/trees", "groups.show", "group", "trees"},
 		{"PUT", "/organizations/o/jobs/j//_run", "jobs.run", "job", "j"},
-		{"GET", "/organizations/o/environments/e/hosts/h/compliance/applications/a/files/etc/nginx/x.conf", "host.compliance.files.show", "file", "etc/nginx/x.conf"},
-		{"DELETE", "/organizations/o/environments/e/hosts/h/compliance/applications/a/files/etc/x", "host.compliance.delete", "type", "files"},
-		{"DELETE", "/organizations/o/environments/e/hosts/h/compliance/applications/a/files/etc/x", "host.compliance.delete", "id", "etc/x"},
-		{"GET", "/organizations/o/environments/e/hosts/h/compliance/applications/a/users/u", "host.compliance.show", "type", "users"},
+		{"GET", "/organizations/o/environments/e/hosts/h/compliance/applications/a/files/etc/nginx/x.conf",
+			"host.compliance.files.show", "file", "etc/nginx/x.conf"},
+		{"DELETE", "/organizations/o/environments/e/hosts/h/compliance/applications/a/files/etc/x",
+			"host.compliance.delete", "type", "files"},
+		{"DELETE", "/organizations/o/environments/e/hosts/h/compliance/applications/a/files/etc/x",
+			"host.compliance.delete", "id", "etc/x"},
+		{"GET", "/organizations/o/environments/e/hosts/h/compliance/applications/a/users/u",
+			"host.compliance.show", "type", "users"},
 	} {
 		segs, err := spec.SplitPath(c.path)
 		if err != nil {
@@ -145,10 +152,12 @@ func TestMatch(t *testing.T) {
 		}
 		r, params, _, ok := m.Match(c.method, segs)
 		if !ok || r.Name != c.name || params[c.param] != c.value {
-			t.Errorf("%s %s: %s with %s=%q, want %s with %q", c.method, c.path, r.Name, c.param, params[c.param], c.name, c.value)
+			t.Errorf("%s %s: %s with %s=%q, want %s with %q",
+				c.method, c.path, r.Name, c.param, params[c.param], c.name, c.value)
 		}
 	}
-	if _, _, allowed, ok := m.Match("POST", []string{"organizations", "o"}); ok || !slices.Equal(allowed, []string{"DELETE", "GET", "PUT"}) {
+	if _, _, allowed, ok := m.Match("POST", []string{"organizations", "o"}); ok ||
+		!slices.Equal(allowed, []string{"DELETE", "GET", "PUT"}) {
 		t.Errorf("POST on an organization: allowed %v", allowed)
 	}
 	if _, _, allowed, ok := m.Match("GET", []string{"organizations"}); ok || len(allowed) > 0 {

@@ -9,10 +9,17 @@ import (
 // statuses returns the HTTP status of each error code (contract section 1.5).
 func statuses() map[model.Code]int {
 	return map[model.Code]int{
-		model.Invalid: http.StatusBadRequest, model.Unauthenticated: http.StatusUnauthorized, model.Forbidden: http.StatusForbidden,
-		model.NotFound: http.StatusNotFound, model.Conflict: http.StatusConflict, model.Gone: http.StatusGone, model.Changed: http.StatusPreconditionFailed,
-		model.TooLarge: http.StatusRequestEntityTooLarge, model.Unimplemented: http.StatusNotImplemented,
-		model.Unavailable: http.StatusServiceUnavailable, model.Unknown: http.StatusGatewayTimeout,
+		model.Invalid:         http.StatusBadRequest,
+		model.Unauthenticated: http.StatusUnauthorized,
+		model.Forbidden:       http.StatusForbidden,
+		model.NotFound:        http.StatusNotFound,
+		model.Conflict:        http.StatusConflict,
+		model.Gone:            http.StatusGone,
+		model.Changed:         http.StatusPreconditionFailed,
+		model.TooLarge:        http.StatusRequestEntityTooLarge,
+		model.Unimplemented:   http.StatusNotImplemented,
+		model.Unavailable:     http.StatusServiceUnavailable,
+		model.Unknown:         http.StatusGatewayTimeout,
 	}
 }
 

@@ -17,7 +17,10 @@ type List[T any] struct {
 }
 
 // WithCursor returns the list with a cursor.
-func (l List[T]) WithCursor(cursor string) any { l.Cursor = cursor; return l }
+func (l List[T]) WithCursor(cursor string) any {
+	l.Cursor = cursor
+	return l
+}
 
 // ChangeList is the list of a host's changes.
 type ChangeList struct {
@@ -123,18 +126,19 @@ const (
 // HeaderIdempotencyKey identifies a write, which is done once even if it is sent again with the same key.
 const HeaderIdempotencyKey = "Idempotency-Key"
 
-// PreferStrict is the value of the header Prefer (RFC 7240) that refuses a body of which a part would have no effect. Without it,
-// the response has a HeaderWarning for each such part.
+// PreferStrict is the value of the header Prefer (RFC 7240) that refuses a body of which a part would have no effect.
+// Without it, the response has a HeaderWarning for each such part.
 const PreferStrict = "handling=strict"
 
-// HeaderPassword is the header in which a session sends its user's password, percent-encoded, to change how an account logs in.
+// HeaderPassword is the header in which a session sends its user's password, percent-encoded, to change how an account
+// logs in.
 const HeaderPassword = "X-Muster-Password"
 
 // HeaderUnseal has the passphrase or age identity for the secrets in an organization's file, in Base64.
 const HeaderUnseal = "X-Muster-Unseal"
 
-// ExportRequest is the body that exports an organization. Its secrets are encrypted with a passphrase (at least 12 characters) or
-// for age public keys. Without either they are left out.
+// ExportRequest is the body that exports an organization. Its secrets are encrypted with a passphrase (at least 12
+// characters) or for age public keys. Without either they are left out.
 type ExportRequest struct {
 	Passphrase string   `json:"passphrase,omitempty"` // encrypts the secrets
 	Recipients []string `json:"recipients,omitempty"` // age public keys that can decrypt the secrets

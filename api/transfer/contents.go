@@ -17,7 +17,8 @@ type upload struct {
 	file *archive.File
 }
 
-// fileContent imports the content of an object's file. Contents in one batch share a step, so that the object is written once.
+// fileContent imports the content of an object's file. Contents in one batch share a step, so that the object is
+// written once.
 func (i *importer) fileContent(ctx context.Context, of *folder, name string, f *archive.File) error {
 	if len(f.Content) > batchBytes { // so that the batch need not run twice
 		if _, err := state.StageContent(ctx, i.store, i.orgID, f.Content); err != nil {
@@ -55,7 +56,9 @@ func (i *importer) tree(ctx context.Context, of *folder, name string, f *archive
 		return err
 	}
 	i.res.Imported["tree"]++
-	return i.add(ctx, f.Name, batchBytes, func(tx *state.Tx) error { return orchestrate.PutTree(tx, i.orgID, of.id, name, tree) })
+	return i.add(ctx, f.Name, batchBytes, func(tx *state.Tx) error {
+		return orchestrate.PutTree(tx, i.orgID, of.id, name, tree)
+	})
 }
 
 // trees writes the trees of an object, if it is an application.

@@ -1,5 +1,5 @@
-// Package transfer exports an organization to an archive, and creates one from an archive, in another cluster or with another name. See
-// docs/reference/organization-file.md for the format, and package archive for the layout.
+// Package transfer exports an organization to an archive, and creates one from an archive, in another cluster or with
+// another name. See docs/reference/organization-file.md for the format, and package archive for the layout.
 package transfer
 
 import (
@@ -24,8 +24,8 @@ import (
 	"github.com/muster-hq/muster/fsm/state"
 )
 
-// Export writes an organization to an archive, from one view of the state. Errors: NotFound, Invalid (seal), TooLarge, and those
-// of w and ctx.
+// Export writes an organization to an archive, from one view of the state. Errors: NotFound, Invalid (seal), TooLarge,
+// and those of w and ctx.
 func Export(ctx context.Context, view *state.View, orgID string, seal Seal, w io.Writer) error {
 	to, err := seal.recipients()
 	if err != nil {
@@ -35,7 +35,13 @@ func Export(ctx context.Context, view *state.View, orgID string, seal Seal, w io
 	if err != nil {
 		return err
 	}
-	e := &exporter{ctx: ctx, r: view, org: org, layout: archive.NewLayout(), operations: operationsByType(model.JobActor{})}
+	e := &exporter{
+		ctx:        ctx,
+		r:          view,
+		org:        org,
+		layout:     archive.NewLayout(),
+		operations: operationsByType(model.JobActor{}),
+	}
 	manifest := archive.Manifest{Organization: org.Name, Epoch: view.Epoch(), Index: view.Index()}
 	var sealed bytes.Buffer
 	if len(to) > 0 { // written first, since an import needs them with the documents

@@ -46,8 +46,9 @@ const (
 	cleanTimeout = 2 * time.Minute
 )
 
-// Import creates an organization from an archive. It is invisible until it is complete, and is deleted after an error. Errors:
-// Invalid (the archive, with the name of the file; the key), Conflict (the name is taken), TooLarge, and those of ctx.
+// Import creates an organization from an archive. It is invisible until it is complete, and is deleted after an error.
+// Errors: Invalid (the archive, with the name of the file; the key), Conflict (the name is taken), TooLarge, and those
+// of ctx.
 func Import(ctx context.Context, store Store, r io.Reader, o Options) (spec.ImportResult, error) {
 	in, err := archive.NewReader(r)
 	if err != nil {
@@ -60,7 +61,14 @@ func Import(ctx context.Context, store Store, r io.Reader, o Options) (spec.Impo
 	if o.Key != "" && !in.Manifest.Sealed {
 		return spec.ImportResult{}, model.Errorf(model.Invalid, "the archive has no secrets: leave out the passphrase or key")
 	}
-	i := &importer{store: store, in: in, o: o, layout: archive.NewLayout(), operations: operationsByType(model.JobActor{UserID: o.AdminID, Name: o.Actor}), res: spec.ImportResult{Imported: map[string]int{}}}
+	i := &importer{
+		store:      store,
+		in:         in,
+		o:          o,
+		layout:     archive.NewLayout(),
+		operations: operationsByType(model.JobActor{UserID: o.AdminID, Name: o.Actor}),
+		res:        spec.ImportResult{Imported: map[string]int{}},
+	}
 	i.uploads = map[*folder][]upload{}
 	err = i.run(ctx)
 	if i.hidden != nil {
@@ -204,7 +212,9 @@ func (i *importer) file(ctx context.Context, f *archive.File) (err error) {
 		return i.tree(ctx, in, tree, f)
 	case rest == archive.PictureFile && in.t.Picture:
 		i.res.Imported["content"]++
-		return i.add(ctx, f.Name, len(f.Content), func(tx *state.Tx) error { return orchestrate.PutThumb(tx, i.orgID, in.id, f.Content) })
+		return i.add(ctx, f.Name, len(f.Content), func(tx *state.Tx) error {
+			return orchestrate.PutThumb(tx, i.orgID, in.id, f.Content)
+		})
 	case rest == archive.GroupsFile && archive.HasGroups(in.t):
 		return i.groups(ctx, in, f)
 	case f.Name == archive.QuotaFile:
@@ -212,7 +222,8 @@ func (i *importer) file(ctx context.Context, f *archive.File) (err error) {
 	}
 	t, ok := i.layout.Find(in.t, rest)
 	if !ok {
-		return model.Errorf(model.Invalid, "unexpected file: its owner must come before it, or the archive is from a newer version of Muster")
+		return model.Errorf(model.Invalid,
+			"unexpected file: its owner must come before it, or the archive is from a newer version of Muster")
 	}
 	return i.document(ctx, t, in, f)
 }
@@ -407,7 +418,9 @@ func (i *importer) quota(ctx context.Context, f *archive.File) error {
 		return nil
 	}
 	i.res.Imported["quota"]++
-	return i.add(ctx, f.Name, len(f.Content), func(tx *state.Tx) error { return orchestrate.SetQuota(tx, i.orgID, f.Content) })
+	return i.add(ctx, f.Name, len(f.Content), func(tx *state.Tx) error {
+		return orchestrate.SetQuota(tx, i.orgID, f.Content)
+	})
 }
 
 // leaveOut records a secret that has to be set again.

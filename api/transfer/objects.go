@@ -19,7 +19,8 @@ type object struct {
 	doc func(show lookup.Show) any
 }
 
-// operations list the objects of a type that belong to an owner, and create one from a document. create returns the object's id.
+// operations list the objects of a type that belong to an owner, and create one from a document. create returns the
+// object's id.
 type operations struct {
 	list   func(r state.Reader, orgID, ownerID string) ([]object, error)
 	create func(tx *state.Tx, orgID, ownerID string, doc []byte) (id string, err error)
@@ -28,17 +29,21 @@ type operations struct {
 // operationsByType returns the operations by type name. Imported jobs run with the rights of maker.
 func operationsByType(maker model.JobActor) map[string]operations {
 	all := map[string]operations{
-		"application": organizationOperations(lookup.All[model.ApplicationRow], document.Application, orchestrate.CreateApplication),
-		"platform":    organizationOperations(lookup.All[model.PlatformRow], document.Platform, orchestrate.CreatePlatform),
-		"environment": organizationOperations(lookup.All[model.EnvironmentRow], document.Environment, orchestrate.CreateEnvironment),
-		"host":        rowOperations(lookup.Hosts, document.Host, orchestrate.CreateHost),
-		"context":     rowOperations(contexts, document.ApplicationContext, orchestrate.InstallApplication),
+		"application": organizationOperations(lookup.All[model.ApplicationRow],
+			document.Application, orchestrate.CreateApplication),
+		"platform": organizationOperations(lookup.All[model.PlatformRow], document.Platform, orchestrate.CreatePlatform),
+		"environment": organizationOperations(lookup.All[model.EnvironmentRow],
+			document.Environment, orchestrate.CreateEnvironment),
+		"host":    rowOperations(lookup.Hosts, document.Host, orchestrate.CreateHost),
+		"context": rowOperations(contexts, document.ApplicationContext, orchestrate.InstallApplication),
 		"distribution": organizationOperations(lookup.All[model.DistributionRow], document.Distribution,
 			func(tx *state.Tx, orgID string, doc model.Distribution) (*model.DistributionRow, error) {
 				return orchestrate.CreateDistribution(tx, orgID, doc, "")
 			}),
-		"platformcontext":     rowOperations(hostObject(lookup.PlatformOf), document.PlatformContext, orchestrate.SetPlatform),
-		"distributioncontext": rowOperations(hostObject(lookup.DistributionOf), document.DistributionContext, orchestrate.SetDistribution),
+		"platformcontext": rowOperations(hostObject(lookup.PlatformOf),
+			document.PlatformContext, orchestrate.SetPlatform),
+		"distributioncontext": rowOperations(hostObject(lookup.DistributionOf),
+			document.DistributionContext, orchestrate.SetDistribution),
 		"hostgroup": organizationOperations(lookup.All[model.HostgroupRow],
 			func(r state.Reader, g *model.HostgroupRow, show lookup.Show) model.Hostgroup {
 				return document.Hostgroup(r, g, show, nil)
@@ -46,16 +51,18 @@ func operationsByType(maker model.JobActor) map[string]operations {
 			func(tx *state.Tx, orgID string, doc model.Hostgroup) (*model.HostgroupRow, error) {
 				return orchestrate.CreateHostgroup(tx, orgID, doc, nil)
 			}),
-		"role":          organizationOperations(lookup.All[model.RoleRow], document.Role, orchestrate.CreateRole),
-		"orchestration": organizationOperations(lookup.All[model.OrchestrationRow], orchestrationDoc, orchestrate.CreateOrchestration),
+		"role": organizationOperations(lookup.All[model.RoleRow], document.Role, orchestrate.CreateRole),
+		"orchestration": organizationOperations(lookup.All[model.OrchestrationRow],
+			orchestrationDoc, orchestrate.CreateOrchestration),
 		"orchestrationhandler": {handlers, func(tx *state.Tx, orgID, ownerID string, doc []byte) (string, error) {
 			_, err := orchestrate.PutOrchestrationHandler(tx, orgID, ownerID, "", doc)
 			return "", err
 		}},
 		"pipeline": organizationOperations(lookup.All[model.PipelineRow], document.Pipeline, orchestrate.CreatePipeline),
-		"job": organizationOperations(jobs.List, jobDoc, func(tx *state.Tx, orgID string, doc model.Job) (*model.JobRow, error) {
-			return &model.JobRow{}, jobs.Import(tx, orgID, doc, maker)
-		}),
+		"job": organizationOperations(jobs.List, jobDoc,
+			func(tx *state.Tx, orgID string, doc model.Job) (*model.JobRow, error) {
+				return &model.JobRow{}, jobs.Import(tx, orgID, doc, maker)
+			}),
 	}
 	for name, of := range orchestrate.StoredTypes() {
 		all[name] = storedOperations(of)
@@ -125,7 +132,9 @@ func storedOperations(of orchestrate.AnyStoredType) operations {
 }
 
 // hostObject lists the platform or the distribution of a host.
-func hostObject[C, K any](of func(r state.Reader, orgID, hostID string) (C, K, error)) func(state.Reader, string, string) []C {
+func hostObject[C, K any](
+	of func(r state.Reader, orgID, hostID string) (C, K, error),
+) func(state.Reader, string, string) []C {
 	return func(r state.Reader, orgID, hostID string) []C {
 		c, _, err := of(r, orgID, hostID)
 		if err != nil {

@@ -58,8 +58,8 @@ func (s Seal) Check() error {
 	return err
 }
 
-// open decrypts secrets with a passphrase or an age identity (AGE-SECRET-KEY-1...). They are an archive of the documents that
-// have secrets. Error: Invalid.
+// open decrypts secrets with a passphrase or an age identity (AGE-SECRET-KEY-1...). They are an archive of the
+// documents that have secrets. Error: Invalid.
 func open(sealed []byte, key string) (*archive.Reader, error) {
 	var id age.Identity
 	if strings.HasPrefix(key, "AGE-SECRET-KEY-") {
@@ -78,7 +78,8 @@ func open(sealed []byte, key string) (*archive.Reader, error) {
 	}
 	r, err := age.Decrypt(bytes.NewReader(sealed), id)
 	if err != nil {
-		return nil, model.Errorf(model.Invalid, "the secrets of the archive cannot be opened: another passphrase or key is needed, or the archive was changed")
+		return nil, model.Errorf(model.Invalid,
+			"the secrets of the archive cannot be opened: another passphrase or key is needed, or the archive was changed")
 	}
 	return archive.NewReader(r)
 }

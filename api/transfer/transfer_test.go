@@ -59,7 +59,8 @@ func (c *testStore) seed(envs, hosts int) string {
 	c.t.Helper()
 	id := ""
 	c.update(func(tx *state.Tx) error {
-		o, err := orchestrate.CreateOrganization(tx, model.Organization{Name: "acme", Settings: []model.Setting{{Key: "k", Value: json.RawMessage("1")}}}, c.admin, true)
+		o, err := orchestrate.CreateOrganization(tx,
+			model.Organization{Name: "acme", Settings: []model.Setting{{Key: "k", Value: json.RawMessage("1")}}}, c.admin, true)
 		if err != nil {
 			return err
 		}
@@ -93,7 +94,11 @@ func (c *testStore) export(id string) []byte {
 }
 
 func (c *testStore) imports(file io.Reader) (spec.ImportResult, error) {
-	return transfer.Import(context.Background(), c.db, file, transfer.Options{Actor: "admin", AdminID: c.admin, Quotas: true})
+	return transfer.Import(context.Background(), c.db, file, transfer.Options{
+		Actor:   "admin",
+		AdminID: c.admin,
+		Quotas:  true,
+	})
 }
 
 // rows counts the rows of each table with documents.
@@ -166,28 +171,71 @@ func TestImportOfWrongDocumentsNamesTheFile(t *testing.T) {
 		files []string
 		want  string
 	}{
-		"nothing":               {nil, "has no organization"},
-		"no organization":       {[]string{inEnv, env}, inEnv + ": definition.json of the organization must come before it"},
-		"two organizations":     {[]string{"definition.json", organ, "definition.json", organ}, "unexpected file"},
-		"an unknown file":       {[]string{"definition.json", organ, "later/x/definition.json", "{}"}, "newer version of Muster"},
+		"nothing":           {nil, "has no organization"},
+		"no organization":   {[]string{inEnv, env}, inEnv + ": definition.json of the organization must come before it"},
+		"two organizations": {[]string{"definition.json", organ, "definition.json", organ}, "unexpected file"},
+		"an unknown file": {
+			[]string{"definition.json", organ, "later/x/definition.json", "{}"},
+			"newer version of Muster",
+		},
 		"a host before its env": {[]string{"definition.json", organ, inHost, `{"name": "h"}`}, inHost + ": unexpected file"},
-		"deep":                  {[]string{"definition.json", `{"name": "x", "settings": [{"key": "x", "value": ` + strings.Repeat("[", 170) + strings.Repeat("]", 170) + `}]}`}, "deeper"},
-		"not JSON":              {[]string{"definition.json", "{\n\"name\": oops"}, "line 2, column 9"},
-		"a list":                {[]string{"definition.json", "[]"}, "begin with {"},
-		"settings by key":       {[]string{"definition.json", organ, inEnv, `{"name": "e", "settings": {"k": 1}}`}, inEnv + ": settings must be a list"},
-		"a key twice":           {[]string{"definition.json", `{"name": "x", "name": "y"}`}, `the key "name" twice`},
-		"an empty document":     {[]string{"definition.json", organ, inEnv, ""}, inEnv + ": the document is empty"},
-		"a name with a path":    {[]string{"definition.json", organ, inEnv, `{"name": "../e"}`}, inEnv + `: environment: name "../e"`},
-		"a name with NUL":       {[]string{"definition.json", organ, inEnv, `{"name": "e\u0000"}`}, "control character"},
-		"the same twice":        {[]string{"definition.json", organ, inEnv, env, "environments/two/definition.json", env}, "environments/two/definition.json: the environment name"},
-		"an unknown platform":   {[]string{"definition.json", organ, inEnv, env, inHost, `{"name": "h"}`, "environments/e/hosts/h/platform.json", `{"platform": "p"}`}, `hosts/h/platform.json: platform "p" does not exist`},
-		"no file of that name":  {[]string{"definition.json", organ, "applications/a/definition.json", app, "applications/a/files/g", "x"}, "applications/a/files/g: application \"a\" has no file"},
-		"a wrong quota":         {[]string{"definition.json", organ, "quota.json", `{"hosts": -1}`}, "quota.json: "},
-		"another type of quota": {[]string{"definition.json", organ, "quota.json", `{"hosts": "many"}`}, "quota.json: hosts must be a whole number"},
-		"an unknown group":      {[]string{"definition.json", organ, "groups.json", `{"kings": ["admin"]}`}, `groups.json: group "kings" not found`},
-		"a job without action":  {[]string{"definition.json", organ, "jobs/j/definition.json", `{"name": "j"}`}, "jobs/j/definition.json: action is missing"},
-		"another one's job": {[]string{"definition.json", organ, "jobs/j/definition.json", `{"name": "j", "action": "X", "input": "organizations/other/environments/e/hosts/h"}`},
-			"a job acts within its own organization"},
+		"deep": {
+			[]string{
+				"definition.json",
+				`{"name": "x", "settings": [{"key": "x", "value": ` + strings.Repeat("[", 170) + strings.Repeat("]", 170) + `}]}`,
+			},
+			"deeper",
+		},
+		"not JSON": {[]string{"definition.json", "{\n\"name\": oops"}, "line 2, column 9"},
+		"a list":   {[]string{"definition.json", "[]"}, "begin with {"},
+		"settings by key": {
+			[]string{"definition.json", organ, inEnv, `{"name": "e", "settings": {"k": 1}}`},
+			inEnv + ": settings must be a list",
+		},
+		"a key twice":       {[]string{"definition.json", `{"name": "x", "name": "y"}`}, `the key "name" twice`},
+		"an empty document": {[]string{"definition.json", organ, inEnv, ""}, inEnv + ": the document is empty"},
+		"a name with a path": {
+			[]string{"definition.json", organ, inEnv, `{"name": "../e"}`},
+			inEnv + `: environment: name "../e"`,
+		},
+		"a name with NUL": {[]string{"definition.json", organ, inEnv, `{"name": "e\u0000"}`}, "control character"},
+		"the same twice": {
+			[]string{"definition.json", organ, inEnv, env, "environments/two/definition.json", env},
+			"environments/two/definition.json: the environment name",
+		},
+		"an unknown platform": {
+			[]string{
+				"definition.json", organ, inEnv, env, inHost, `{"name": "h"}`,
+				"environments/e/hosts/h/platform.json", `{"platform": "p"}`,
+			},
+			`hosts/h/platform.json: platform "p" does not exist`,
+		},
+		"no file of that name": {
+			[]string{"definition.json", organ, "applications/a/definition.json", app, "applications/a/files/g", "x"},
+			"applications/a/files/g: application \"a\" has no file",
+		},
+		"a wrong quota": {[]string{"definition.json", organ, "quota.json", `{"hosts": -1}`}, "quota.json: "},
+		"another type of quota": {
+			[]string{"definition.json", organ, "quota.json", `{"hosts": "many"}`},
+			"quota.json: hosts must be a whole number",
+		},
+		"an unknown group": {
+			[]string{"definition.json", organ, "groups.json", `{"kings": ["admin"]}`},
+			`groups.json: group "kings" not found`,
+		},
+		"a job without action": {
+			[]string{"definition.json", organ, "jobs/j/definition.json", `{"name": "j"}`},
+			"jobs/j/definition.json: action is missing",
+		},
+		"another one's job": {
+			[]string{
+				"definition.json",
+				organ,
+				"jobs/j/definition.json",
+				`{"name": "j", "action": "X", "input": "organizations/other/environments/e/hosts/h"}`,
+			},
+			"a job acts within its own organization",
+		},
 	} {
 		t.Run(name, func(t *testing.T) {
 			before := c.rows()
@@ -205,17 +253,26 @@ func TestImportOfWrongDocumentsNamesTheFile(t *testing.T) {
 	}
 }
 
-// The archive's quota is only set if the user may set quotas. Jobs have the rights of the importing user, do not run before the
-// organization is complete, and do not catch up on missed runs.
+// The archive's quota is only set if the user may set quotas. Jobs have the rights of the importing user, do not run
+// before the organization is complete, and do not catch up on missed runs.
 func TestImportOfQuotaAndJobs(t *testing.T) {
 	c := newTestStore(t)
 	input := "organizations/acme/environments/e/hosts/h"
-	file := packed(t, "definition.json", organ, "quota.json", `{"hosts": 7, "bytes": 12345678}`, "environments/e/definition.json", env, "environments/e/hosts/h/definition.json", `{"name": "h"}`,
-		"jobs/past/definition.json", `{"name": "past", "enabled": true, "date": "2001-01-01T00:00:00Z", "action": "DELETE_HOST", "input": "`+input+`"}`,
-		"jobs/off/definition.json", `{"name": "off", "enabled": "false", "cron": "* * * * *", "action": "DELETE_HOST", "input": "`+input+`"}`,
-		"jobs/on/definition.json", `{"name": "on", "enabled": true, "cron": "* * * * *", "action": "DELETE_HOST", "input": "`+input+`"}`)
+	file := packed(t, "definition.json", organ, "quota.json", `{"hosts": 7, "bytes": 12345678}`,
+		"environments/e/definition.json", env, "environments/e/hosts/h/definition.json", `{"name": "h"}`,
+		"jobs/past/definition.json",
+		`{"name": "past", "enabled": true, "date": "2001-01-01T00:00:00Z", "action": "DELETE_HOST", "input": "`+input+`"}`,
+		"jobs/off/definition.json",
+		`{"name": "off", "enabled": "false", "cron": "* * * * *", "action": "DELETE_HOST", "input": "`+input+`"}`,
+		"jobs/on/definition.json",
+		`{"name": "on", "enabled": true, "cron": "* * * * *", "action": "DELETE_HOST", "input": "`+input+`"}`)
 	for name, may := range map[string]bool{"copy": false, "acme": true} {
-		res, err := transfer.Import(t.Context(), c.db, bytes.NewReader(file), transfer.Options{Name: name, Actor: "admin", AdminID: c.admin, Quotas: may})
+		res, err := transfer.Import(t.Context(), c.db, bytes.NewReader(file), transfer.Options{
+			Name:    name,
+			Actor:   "admin",
+			AdminID: c.admin,
+			Quotas:  may,
+		})
 		if err != nil {
 			t.Fatal(err)
 		}
@@ -224,12 +281,15 @@ func TestImportOfQuotaAndJobs(t *testing.T) {
 			t.Fatal(err)
 		}
 		use := orchestrate.DescribeQuota(c.db.Local(), o)
-		if left := strings.Join(res.LeftOut, ""); may != (use.Quota.Hosts == 7 && use.Quota.Bytes == 12345678 && use.Quota.Applications == model.DefaultQuota().Applications) ||
-			may == use.Default || may != (left == "") || (!may && (res.LeftOutCount != 1 || !strings.Contains(left, "quota of the organization"))) {
+		if left := strings.Join(res.LeftOut, ""); may != (use.Quota.Hosts == 7 && use.Quota.Bytes == 12345678 &&
+			use.Quota.Applications == model.DefaultQuota().Applications) ||
+			may == use.Default || may != (left == "") ||
+			(!may && (res.LeftOutCount != 1 || !strings.Contains(left, "quota of the organization"))) {
 			t.Errorf("who may set quotas: %v; quota %+v, left out %q", may, use, res.LeftOut)
 		}
 		for _, j := range jobs.List(c.db.Local(), o.ID) {
-			if j.Actor != (model.JobActor{UserID: c.admin, Name: "admin"}) || j.Next.IsZero() != (j.Name != "on" || name == "copy") || j.Document.Input != "organizations/"+name+strings.TrimPrefix(input, "organizations/acme") {
+			if j.Actor != (model.JobActor{UserID: c.admin, Name: "admin"}) || j.Next.IsZero() != (j.Name != "on" ||
+				name == "copy") || j.Document.Input != "organizations/"+name+strings.TrimPrefix(input, "organizations/acme") {
 				t.Errorf("job %s: %+v", j.Name, j)
 			}
 			if on, _ := j.Document.On(); on != (j.Name != "off" && name == "acme") {
@@ -239,16 +299,19 @@ func TestImportOfQuotaAndJobs(t *testing.T) {
 	}
 }
 
-// A copy of an organization does not run the original's jobs, and does not send to its webhooks and notification channels.
+// A copy of an organization does not run the original's jobs, and does not send to its webhooks and notification
+// channels.
 func TestImportedCopyIsPaused(t *testing.T) {
 	c := newTestStore(t)
 	file := packed(t, "definition.json", organ,
 		"webhooks/called/definition.json", `{"name": "called", "serverName": "example.org"}`,
 		"webhooks/told/definition.json", `{"name": "told", "serverName": "example.org", "events": ["*"]}`,
-		"notifications/ops/definition.json", `{"name": "ops", "channel": "mail", "notifiableViews": [{"actionType": "NOTIFY_ERROR", "active": true}]}`,
+		"notifications/ops/definition.json",
+		`{"name": "ops", "channel": "mail", "notifiableViews": [{"actionType": "NOTIFY_ERROR", "active": true}]}`,
 		"jobs/on/definition.json", `{"name": "on", "cron": "* * * * *", "action": "DELETE_HOST"}`)
 	for name, want := range map[string][]string{"acme": nil, "copy": {"webhooks/told", "notifications/ops", "jobs/on"}} {
-		res, err := transfer.Import(t.Context(), c.db, bytes.NewReader(file), transfer.Options{Name: name, Actor: "admin", AdminID: c.admin})
+		res, err := transfer.Import(t.Context(), c.db, bytes.NewReader(file),
+			transfer.Options{Name: name, Actor: "admin", AdminID: c.admin})
 		if err != nil || !slices.Equal(res.Paused, want) {
 			t.Errorf("%s: %v, paused %q, want %q", name, err, res.Paused, want)
 		}
@@ -284,7 +347,8 @@ func TestJobsOfAnImportWait(t *testing.T) {
 			return err
 		}
 		id = o.ID
-		return jobs.Import(tx, o.ID, model.Job{Name: "j", Cron: "* * * * *", Action: "DANCE"}, model.JobActor{UserID: c.admin})
+		return jobs.Import(tx, o.ID, model.Job{Name: "j", Cron: "* * * * *", Action: "DANCE"},
+			model.JobActor{UserID: c.admin})
 	})
 	later := time.Now().Add(time.Hour)
 	c.db.SetClock(func() time.Time { return later })
@@ -293,7 +357,10 @@ func TestJobsOfAnImportWait(t *testing.T) {
 	}
 	job = jobs.List(c.db.Local(), id)[0].ID
 	c.update(func(tx *state.Tx) error { return jobs.RunDue(tx, job, jobs.World{}) }) // it would fail
-	c.update(func(tx *state.Tx) error { _, err := orchestrate.FinishImport(tx, id, c.admin); return err })
+	c.update(func(tx *state.Tx) error {
+		_, err := orchestrate.FinishImport(tx, id, c.admin)
+		return err
+	})
 	if due, _ := jobs.Due(c.db.Local(), later); len(due) != 1 || due[0] != job {
 		t.Errorf("due once it is there: %v", due)
 	}
@@ -331,17 +398,27 @@ func TestImportIsInvisibleUntilItsEnd(t *testing.T) {
 	from.update(func(tx *state.Tx) error { // random data at the end, so that hosts are imported before the end is received
 		random := make([]byte, 120<<10)
 		_, _ = rand.Read(random) // it never fails
-		_, err := orchestrate.NotificationChannels().Create(tx, id, id, model.NotificationChannel{Channel: "x", Description: base64.StdEncoding.EncodeToString(random)}, true)
+		_, err := orchestrate.NotificationChannels().Create(tx, id, id,
+			model.NotificationChannel{Channel: "x", Description: base64.StdEncoding.EncodeToString(random)}, true)
 		return err
 	})
 	file := from.export(id)
 	for _, broken := range []error{nil, errors.New("the client went away")} {
 		c := newTestStore(t)
 		before := c.rows()
-		g := &gate{Reader: bytes.NewReader(file), at: len(file) * 3 / 4, closed: make(chan struct{}), open: make(chan struct{}), err: broken}
+		g := &gate{
+			Reader: bytes.NewReader(file),
+			at:     len(file) * 3 / 4,
+			closed: make(chan struct{}),
+			open:   make(chan struct{}),
+			err:    broken,
+		}
 		stopped := g.closed
 		done := make(chan error, 1)
-		go func() { _, err := c.imports(g); done <- err }()
+		go func() {
+			_, err := c.imports(g)
+			done <- err
+		}()
 		select {
 		case <-stopped:
 		case err := <-done:
@@ -351,13 +428,15 @@ func TestImportIsInvisibleUntilItsEnd(t *testing.T) {
 		if c.rows()["host"] == 0 {
 			t.Error("nothing is imported yet")
 		}
-		if _, err := lookup.OrganizationByName(view, "acme"); model.CodeOf(err) != model.NotFound || len(lookup.Organizations(view)) != 0 {
+		if _, err := lookup.OrganizationByName(view, "acme"); model.CodeOf(err) != model.NotFound ||
+			len(lookup.Organizations(view)) != 0 {
 			t.Errorf("the organization is there: %v, %d", err, len(lookup.Organizations(view)))
 		}
 		close(g.open)
 		err := <-done
 		if broken == nil {
-			if o, errThere := lookup.OrganizationByName(c.db.Local(), "acme"); err != nil || errThere != nil || o.Importing != nil || c.rows()["host"] != 400 {
+			if o, errThere := lookup.OrganizationByName(c.db.Local(), "acme"); err != nil || errThere != nil ||
+				o.Importing != nil || c.rows()["host"] != 400 {
 				t.Errorf("import: %v %v, rows %v", err, errThere, c.rows())
 			}
 			continue
@@ -368,7 +447,8 @@ func TestImportIsInvisibleUntilItsEnd(t *testing.T) {
 	}
 }
 
-// If a node fails during an import, the leader deletes the organization some minutes later. Active imports are not deleted.
+// If a node fails during an import, the leader deletes the organization some minutes later. Active imports are not
+// deleted.
 func TestLostImportsAreDeleted(t *testing.T) {
 	c := newTestStore(t)
 	now := time.Now()
@@ -430,12 +510,14 @@ func FuzzImport(f *testing.F) {
 	}
 	f.Add("applications/a/files/f", []byte("${x"))
 	f.Add("groups.json", []byte(`{"admin": ["nobody"]}`))
-	f.Add("webhooks/w/definition.json", []byte(`{"name": "w", "token": "********", "headers": [{"name": "X", "secret": true}]}`))
+	f.Add("webhooks/w/definition.json",
+		[]byte(`{"name": "w", "token": "********", "headers": [{"name": "X", "secret": true}]}`))
 	c := newTestStore(f)
 	before := c.rows()
 	f.Fuzz(func(t *testing.T, name string, content []byte) {
 		c := &testStore{t: t, db: c.db, admin: c.admin}
-		file := packed(t, "definition.json", organ, "applications/a/definition.json", app, name, string(content), "jobs/j/definition.json", "{}")
+		file := packed(t, "definition.json", organ, "applications/a/definition.json", app, name,
+			string(content), "jobs/j/definition.json", "{}")
 		if _, err := c.imports(bytes.NewReader(file)); err == nil {
 			t.Fatal("an archive with a job without a name was imported")
 		}

@@ -56,7 +56,8 @@ func readBundle(static fs.FS) (*bundle, error) {
 	}
 	b.files["style.css"] = newFile("style.css", styles) // as one file they compress better
 
-	b.files["files.txt"] = newFile("files.txt", []byte(strings.Join(slices.Sorted(maps.Keys(b.files)), "\n"))) // for boot.js
+	// For boot.js.
+	b.files["files.txt"] = newFile("files.txt", []byte(strings.Join(slices.Sorted(maps.Keys(b.files)), "\n")))
 	b.base = fmt.Sprintf("/ui/%x/", digest.Sum(nil)[:8])
 	if b.page, err = b.renderPage("app.js"); err != nil {
 		return nil, err
@@ -65,8 +66,8 @@ func readBundle(static fs.FS) (*bundle, error) {
 	return b, err
 }
 
-// trimSource removes indentation and the comments that begin a line, which are a seventh of the compressed size. Line numbers stay.
-// It does not parse, so no line of a template literal may begin with significant space, // or /*.
+// trimSource removes indentation and the comments that begin a line, which are a seventh of the compressed size. Line
+// numbers stay. It does not parse, so no line of a template literal may begin with significant space, // or /*.
 func trimSource(source []byte) []byte {
 	var out []byte
 	inComment := false
@@ -115,13 +116,17 @@ func (b *bundle) imports(main string) []string {
 }
 
 func newFile(name string, content []byte) *file {
-	return &file{kind: contentType(name), content: content, gzipped: sync.OnceValue(func() []byte {
-		var out bytes.Buffer
-		w, _ := gzip.NewWriterLevel(&out, gzip.BestCompression) // the level is valid, and a buffer never fails
-		_, _ = w.Write(content)
-		_ = w.Close()
-		return out.Bytes()
-	})}
+	return &file{
+		kind:    contentType(name),
+		content: content,
+		gzipped: sync.OnceValue(func() []byte {
+			var out bytes.Buffer
+			w, _ := gzip.NewWriterLevel(&out, gzip.BestCompression) // the level is valid, and a buffer never fails
+			_, _ = w.Write(content)
+			_ = w.Close()
+			return out.Bytes()
+		}),
+	}
 }
 
 // contentType does not use package mime, whose responses depend on the operating system.

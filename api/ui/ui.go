@@ -18,7 +18,8 @@ import (
 var embedded embed.FS
 
 // policy lets a page load and contact nothing but its own origin, and turn no text into code.
-const policy = "default-src 'none'; script-src 'self'; style-src 'self'; img-src 'self' blob:; font-src 'self'; connect-src 'self'; " +
+const policy = "default-src 'none'; script-src 'self'; style-src 'self'; img-src 'self' blob:; font-src 'self'; " +
+	"connect-src 'self'; " +
 	"base-uri 'none'; form-action 'self'; frame-ancestors 'none'; require-trusted-types-for 'script'; trusted-types muster"
 
 // terminalPolicy is for the pages with a terminal, since xterm.js writes style elements and attributes.
@@ -28,7 +29,8 @@ func terminalPolicy() string {
 
 // Handler serves the files below /ui/, and the page at the paths of its screens. All other paths get 404.
 //
-// If dir is not empty, it replaces the embedded files and is read again for each page. Then /ui/parts.html shows the components.
+// If dir is not empty, it replaces the embedded files and is read again for each page. Then /ui/parts.html shows the
+// components.
 func Handler(dir string) http.Handler {
 	if dir != "" {
 		return &handler{development: true, load: func() (*bundle, error) { return readBundle(os.DirFS(dir)) }}
@@ -75,7 +77,8 @@ func (h *handler) ServeHTTP(w http.ResponseWriter, r *http.Request) {
 	case r.URL.Path == "/ui/boot.js":
 		found = b.files["boot.js"]
 	case !strings.HasPrefix(r.URL.Path, "/ui/"):
-		http.Error(w, "there is nothing at this path: the web interface is at /, the API below /api, and the probes are /livez and /readyz", http.StatusNotFound)
+		http.Error(w, "there is nothing at this path: the web interface is at /, the API below /api, "+
+			"and the probes are /livez and /readyz", http.StatusNotFound)
 		return
 	default:
 		found = b.files[strings.TrimPrefix(r.URL.Path, b.base)]
@@ -90,7 +93,8 @@ func (h *handler) ServeHTTP(w http.ResponseWriter, r *http.Request) {
 	found.send(w, r)
 }
 
-// isScreen reports whether routes.js may have a screen for a path. Below an organization, the page itself says what it does not know.
+// isScreen reports whether routes.js may have a screen for a path. Below an organization, the page itself says what it
+// does not know.
 func isScreen(path string) bool {
 	switch parts := strings.FieldsFunc(path, func(r rune) bool { return r == '/' }); {
 	case len(parts) == 0:
@@ -100,11 +104,13 @@ func isScreen(path string) bool {
 	case parts[0] == "account" || parts[0] == "users":
 		return len(parts) <= 2
 	default:
-		return slices.Contains([]string{"cluster", "organizations", "audit", "api/docs", "register", "confirm"}, strings.Join(parts, "/"))
+		return slices.Contains([]string{"cluster", "organizations", "audit", "api/docs", "register", "confirm"},
+			strings.Join(parts, "/"))
 	}
 }
 
-// hasTerminal reports whether a screen is the terminal of a host or the player of a recording. router.js has the same rule.
+// hasTerminal reports whether a screen is the terminal of a host or the player of a recording. router.js has the same
+// rule.
 func hasTerminal(path string) bool {
 	parts := strings.FieldsFunc(path, func(r rune) bool { return r == '/' })
 	return len(parts) > 3 && parts[0] == "o" && (parts[2] == "terminal" || parts[2] == "sessions")

@@ -47,7 +47,8 @@ func TestOnlyFilesOfThisVersionAreCached(t *testing.T) {
 		"/ui/parts.html":                 "404 no-store",
 	} {
 		w := get(h, target, "")
-		if got := fmt.Sprint(w.Code, " ", w.Header().Get("Cache-Control")); got != want || w.Header().Get("Content-Security-Policy") != policy {
+		if got := fmt.Sprint(w.Code, " ", w.Header().Get("Cache-Control")); got != want ||
+			w.Header().Get("Content-Security-Policy") != policy {
 			t.Errorf("%s: %s, want %s and the policy; headers %v", target, got, want, w.Header())
 		}
 	}
@@ -56,8 +57,12 @@ func TestOnlyFilesOfThisVersionAreCached(t *testing.T) {
 func TestOnlyPagesWithTerminalAllowInlineStyles(t *testing.T) {
 	h := Handler("")
 	for target, want := range map[string]bool{
-		"/o/acme/terminal/Prod/web1": true, "/o/acme/sessions/3f9a": true,
-		"/o/acme/sessions": false, "/o/acme/sessions/": false, "/o/terminal/hosts/Prod/web1": false, "/o/a%2Fterminal%2Fb/hosts": false,
+		"/o/acme/terminal/Prod/web1":  true,
+		"/o/acme/sessions/3f9a":       true,
+		"/o/acme/sessions":            false,
+		"/o/acme/sessions/":           false,
+		"/o/terminal/hosts/Prod/web1": false,
+		"/o/a%2Fterminal%2Fb/hosts":   false,
 	} {
 		rest := policy
 		relaxed := get(h, target, "").Header().Get("Content-Security-Policy")
@@ -111,7 +116,8 @@ func TestVendoredFilesMatchTheirList(t *testing.T) {
 			t.Errorf("%s was changed (%v): run make ui-vendor", name, err)
 		}
 		for _, p := range entry.Packages {
-			if !strings.Contains(string(b.files["vendor/LICENSES.txt"].content), fmt.Sprintf("%s %s (%s)", p.Name, p.Version, p.License)) {
+			if !strings.Contains(string(b.files["vendor/LICENSES.txt"].content),
+				fmt.Sprintf("%s %s (%s)", p.Name, p.Version, p.License)) {
 				t.Errorf("the license of %s is missing", p.Name)
 			}
 		}
@@ -124,8 +130,9 @@ func TestVendoredFilesMatchTheirList(t *testing.T) {
 }
 
 func TestSourcesTurnNoTextIntoCode(t *testing.T) {
-	forbidden := regexp.MustCompile(`(?i:innerHTML|outerHTML|insertAdjacentHTML|setHTML|srcdoc|javascript:)|document\.write|DOMParser|` +
-		`createContextualFragment|\beval\b|\bFunction\(|\sstyle="|<script`)
+	forbidden := regexp.MustCompile(
+		`(?i:innerHTML|outerHTML|insertAdjacentHTML|setHTML|srcdoc|javascript:)|document\.write|DOMParser|` +
+			`createContextualFragment|\beval\b|\bFunction\(|\sstyle="|<script`)
 	for name, f := range sources(t).files {
 		if found := forbidden.Find(f.content); found != nil && path.Dir(name) != "vendor" {
 			t.Errorf("%s contains %s", name, found)
@@ -135,7 +142,10 @@ func TestSourcesTurnNoTextIntoCode(t *testing.T) {
 
 func TestOnlyPathsOfScreensGetThePage(t *testing.T) {
 	h := Handler("")
-	for _, path := range []string{"/metrics", "/healthz", "/health", "/favicon.ico", "/cluster/status", "/o", "/users/a/b", "/v1/status/leader", "/schema.js"} {
+	for _, path := range []string{
+		"/metrics", "/healthz", "/health", "/favicon.ico", "/cluster/status", "/o",
+		"/users/a/b", "/v1/status/leader", "/schema.js",
+	} {
 		if w := get(h, path, ""); w.Code != http.StatusNotFound {
 			t.Errorf("%s: %d", path, w.Code)
 		}
@@ -146,7 +156,8 @@ func TestOnlyPathsOfScreensGetThePage(t *testing.T) {
 		t.Fatalf("%d routes, %v", len(routes), err)
 	}
 	for _, route := range routes {
-		if path := strings.NewReplacer(":", "a%2F", "?", "").Replace(string(route[1])); get(h, path, "").Code != http.StatusOK {
+		if path := strings.NewReplacer(":", "a%2F", "?", "").Replace(string(route[1])); get(h,
+			path, "").Code != http.StatusOK {
 			t.Errorf("%s is not served: add it to isScreen", route[1])
 		}
 	}
@@ -166,7 +177,8 @@ func TestScreensKeepTheirBudgets(t *testing.T) {
 		t.Errorf("the list of hosts loads %d bytes", got)
 	}
 	for name := range b.files {
-		own := slices.DeleteFunc(b.imports(name), func(name string) bool { return strings.HasPrefix(name, "vendor/") }) // the terminal and YAML
+		// The terminal and YAML.
+		own := slices.DeleteFunc(b.imports(name), func(name string) bool { return strings.HasPrefix(name, "vendor/") })
 		if got := size(slices.Concat(loaded, own)) - size(loaded); strings.HasPrefix(name, "screens/") && got > further {
 			t.Errorf("%s loads %d more bytes: import a part when it is used", name, got)
 		}

@@ -1,5 +1,5 @@
-// Package views computes CouchDB views. The JavaScript of tenants runs in a child process, package worker: an interpreter can
-// neither bound its memory nor interrupt its built-in functions, but the kernel can.
+// Package views computes CouchDB views. The JavaScript of tenants runs in a child process, package worker: an
+// interpreter can neither bound its memory nor interrupt its built-in functions, but the kernel can.
 package views
 
 import (
@@ -74,14 +74,16 @@ func (r Runner) Run(ctx context.Context, job Job, documents iter.Seq[Document]) 
 	}
 	timeout := cmp.Or(r.Timeout, DefaultTimeout)
 	ctx, cancel := context.WithTimeoutCause(ctx, timeout,
-		model.Errorf(model.Invalid, "the view took longer than %s and was stopped: look for an endless loop, or select fewer hosts", timeout))
+		model.Errorf(model.Invalid,
+			"the view took longer than %s and was stopped: look for an endless loop, or select fewer hosts", timeout))
 	defer cancel()
 	printed, err := r.execute(ctx, job, documents)
 	switch {
 	case err != nil && ctx.Err() != nil:
 		return out.ViewResult, context.Cause(ctx)
 	case errors.As(err, new(*exec.ExitError)): // the worker reports all other failures in its output
-		return out.ViewResult, model.Errorf(model.Invalid, "the view needed more than %d MiB of memory and was stopped: keep less data, or select fewer hosts", MaxMemory>>20)
+		return out.ViewResult, model.Errorf(model.Invalid,
+			"the view needed more than %d MiB of memory and was stopped: keep less data, or select fewer hosts", MaxMemory>>20)
 	case err != nil:
 		return out.ViewResult, fmt.Errorf("run the worker of a view: %w", err)
 	}

@@ -34,7 +34,8 @@ func ParseLocation(text string) (Location, error) {
 	if err == nil && u.User != nil {
 		return Location{}, errors.New("it contains credentials: give them in a file, by --backup-credentials-file")
 	}
-	if err != nil || (u.Scheme != "https" && u.Scheme != "http") || u.Hostname() == "" || u.RawQuery != "" || u.Fragment != "" {
+	if err != nil || (u.Scheme != "https" && u.Scheme != "http") ||
+		u.Hostname() == "" || u.RawQuery != "" || u.Fragment != "" {
 		return Location{}, errors.New(form)
 	}
 	l := Location{scheme: u.Scheme, host: u.Host}
@@ -58,10 +59,15 @@ func (l Location) String() string { return l.scheme + "://" + l.host + "/" + l.b
 // Credentials sign requests.
 type Credentials struct{ id, secret, session string }
 
-// ParseCredentials reads a file in the format of ~/.aws/credentials with one profile. Its errors quote nothing of the text.
+// ParseCredentials reads a file in the format of ~/.aws/credentials with one profile. Its errors quote nothing of the
+// text.
 func ParseCredentials(text string) (Credentials, error) {
 	var c Credentials
-	fields := map[string]*string{"aws_access_key_id": &c.id, "aws_secret_access_key": &c.secret, "aws_session_token": &c.session}
+	fields := map[string]*string{
+		"aws_access_key_id":     &c.id,
+		"aws_secret_access_key": &c.secret,
+		"aws_session_token":     &c.session,
+	}
 	for line := range strings.Lines(text) {
 		name, value, _ := strings.Cut(line, "=")
 		field := fields[strings.ToLower(strings.TrimSpace(name))]
@@ -125,7 +131,11 @@ func Open(at Location, region string, c Credentials) (*Bucket, error) {
 		return nil, fmt.Errorf("open %s: %w", at, err)
 	}
 	client, err := minio.New(at.host, &minio.Options{
-		Creds: credentials.NewStaticV4(c.id, c.secret, c.session), Secure: at.scheme == "https", Region: region, Transport: transport, MaxRetries: 3,
+		Creds:      credentials.NewStaticV4(c.id, c.secret, c.session),
+		Secure:     at.scheme == "https",
+		Region:     region,
+		Transport:  transport,
+		MaxRetries: 3,
 	})
 	if err != nil {
 		return nil, fmt.Errorf("open %s: %w", at, err)
@@ -140,7 +150,9 @@ func (b *Bucket) Close() { b.transport.CloseIdleConnections() }
 const partSize = 8 << 20
 
 // Upload encrypts what save writes, and stores it as a backup of a cluster. If anything fails, no object is created.
-func (b *Bucket) Upload(ctx context.Context, cluster string, at time.Time, key *seal.Key, save func(io.Writer) error) (Object, error) {
+func (b *Bucket) Upload(
+	ctx context.Context, cluster string, at time.Time, key *seal.Key, save func(io.Writer) error,
+) (Object, error) {
 	o := newObject(cluster, at, key.ID())
 	r, w := io.Pipe()
 	saved := make(chan struct{})
@@ -148,7 +160,8 @@ func (b *Bucket) Upload(ctx context.Context, cluster string, at time.Time, key *
 		defer close(saved)
 		w.CloseWithError(encrypt(w, key, save))
 	}()
-	info, err := b.client.PutObject(ctx, b.at.bucket, b.at.prefix+o.Name, r, -1, minio.PutObjectOptions{PartSize: partSize, SendContentMd5: true})
+	info, err := b.client.PutObject(ctx, b.at.bucket, b.at.prefix+o.Name, r, -1,
+		minio.PutObjectOptions{PartSize: partSize, SendContentMd5: true})
 	r.Close()
 	<-saved
 	if err != nil {
@@ -176,7 +189,8 @@ func encrypt(w io.Writer, key *seal.Key, save func(io.Writer) error) error {
 // List returns the backups of all clusters, the oldest first. It ignores objects with other names.
 func (b *Bucket) List(ctx context.Context) ([]Object, error) {
 	var all []Object
-	for info := range b.client.ListObjectsIter(ctx, b.at.bucket, minio.ListObjectsOptions{Prefix: b.at.prefix + namePrefix}) {
+	for info := range b.client.ListObjectsIter(ctx, b.at.bucket,
+		minio.ListObjectsOptions{Prefix: b.at.prefix + namePrefix}) {
 		if info.Err != nil {
 			return nil, fmt.Errorf("list %s: %w", b.at, explain(info.Err))
 		}
@@ -202,8 +216,8 @@ func (b *Bucket) Download(ctx context.Context, o Object, w io.Writer) error {
 	return nil
 }
 
-// DeleteOld deletes backups so that keep remain, of which newest is always one. It considers only those whose key is in own: a
-// cluster that was restored from another has the same id, but other keys.
+// DeleteOld deletes backups so that keep remain, of which newest is always one. It considers only those whose key is in
+// own: a cluster that was restored from another has the same id, but other keys.
 func (b *Bucket) DeleteOld(ctx context.Context, newest Object, keep int, own *seal.Keyring) error {
 	all, err := b.List(ctx)
 	if err != nil {
@@ -216,15 +230,17 @@ func (b *Bucket) DeleteOld(ctx context.Context, newest Object, keep int, own *se
 	}
 	// A leader that stops during an upload leaves parts. Errors are ignored, since not every server or policy allows this.
 	for upload := range b.client.ListIncompleteUploads(ctx, b.at.bucket, b.at.prefix+namePrefix, true) {
-		if o, ok := parseName(strings.TrimPrefix(upload.Key, b.at.prefix)); ok && own.Has(o.Key) && o.Time.Before(newest.Time) {
+		if o, ok := parseName(strings.TrimPrefix(upload.Key, b.at.prefix)); ok &&
+			own.Has(o.Key) && o.Time.Before(newest.Time) {
 			_ = b.client.RemoveIncompleteUpload(ctx, b.at.bucket, upload.Key)
 		}
 	}
 	return nil
 }
 
-// expired returns what DeleteOld deletes. Backups that are later than newest stay: the next leader may have written them. So does the
-// last one of each earlier key: if the keys were not exported after their rotation, no later backup can be restored.
+// expired returns what DeleteOld deletes. Backups that are later than newest stay: the next leader may have written
+// them. So does the last one of each earlier key: if the keys were not exported after their rotation, no later backup
+// can be restored.
 func expired(all []Object, newest Object, keep int, own *seal.Keyring) []Object {
 	older := slices.DeleteFunc(slices.Clone(all), func(o Object) bool {
 		return !own.Has(o.Key) || o.Cluster != newest.Cluster || !o.Time.Before(newest.Time)

@@ -66,7 +66,8 @@ func StableLeader() Option {
 	})
 }
 
-// LongAttempts lets nodes wait long for one another's responses, for tests in which a late response must not count as none.
+// LongAttempts lets nodes wait long for one another's responses, for tests in which a late response must not count as
+// none.
 func LongAttempts() Option {
 	return WithConfig(func(_ int, c *cluster.Config) { c.Timing.Attempt = 20 * time.Second })
 }
@@ -80,8 +81,8 @@ func WithStore(store string) Option {
 	})
 }
 
-// Together gives all nodes the same arguments at every start: the number and addresses of the first nodes, and a secret.
-// A node with an empty directory then starts in the background, and Node returns nil until it is a member.
+// Together gives all nodes the same arguments at every start: the number and addresses of the first nodes, and a
+// secret. A node with an empty directory then starts in the background, and Node returns nil until it is a member.
 func Together() Option { return func(c *Cluster) { c.together = true } }
 
 // New starts n nodes, named node-0 and so on, and waits until all are voters. They are stopped at the end of
@@ -122,10 +123,16 @@ func (c *Cluster) Add() int {
 func (c *Cluster) Start() int {
 	c.t.Helper()
 	i := len(c.nodes)
-	m := &member{cfg: cluster.Config{Name: fmt.Sprintf("node-%d", i), DataDir: filepath.Join(c.t.TempDir(), "data"), Tables: Tables()}}
+	m := &member{cfg: cluster.Config{
+		Name:    fmt.Sprintf("node-%d", i),
+		DataDir: filepath.Join(c.t.TempDir(), "data"),
+		Tables:  Tables(),
+	}}
 	if c.together {
 		m.cfg.Bootstrap = cluster.Bootstrap{
-			Expect: len(c.founders), Join: c.founders, Secret: func() ([]byte, error) { return []byte("the secret of this test"), nil },
+			Expect: len(c.founders),
+			Join:   c.founders,
+			Secret: func() ([]byte, error) { return []byte("the secret of this test"), nil },
 		}
 		if i < len(c.founders) {
 			m.addr = c.founders[i]
@@ -209,7 +216,10 @@ func (c *Cluster) openInBackground(m *member, cfg cluster.Config) {
 	ctx, cancel := context.WithCancel(context.Background())
 	var wg sync.WaitGroup
 	m.joining.Store(true)
-	m.stopJoining = func() { cancel(); wg.Wait() }
+	m.stopJoining = func() {
+		cancel()
+		wg.Wait()
+	}
 	wg.Go(func() {
 		defer m.joining.Store(false)
 		if err := c.open(ctx, m, cfg); err != nil && ctx.Err() == nil {
@@ -236,7 +246,10 @@ func (c *Cluster) HoldDisk(i int) (release func()) {
 	h := make(chan struct{})
 	m := c.nodes[i]
 	m.writeGate.Store(&h)
-	release = sync.OnceFunc(func() { m.writeGate.Store(nil); close(h) })
+	release = sync.OnceFunc(func() {
+		m.writeGate.Store(nil)
+		close(h)
+	})
 	c.t.Cleanup(release) // runs before the nodes are stopped
 	return release
 }
@@ -305,7 +318,10 @@ func (c *Cluster) LeaderIndex() int {
 }
 
 // Leader returns the leader; see LeaderIndex.
-func (c *Cluster) Leader() *cluster.Node { c.t.Helper(); return c.Node(c.LeaderIndex()) }
+func (c *Cluster) Leader() *cluster.Node {
+	c.t.Helper()
+	return c.Node(c.LeaderIndex())
+}
 
 // FollowerIndex returns a running node that does not lead.
 func (c *Cluster) FollowerIndex() int {
@@ -339,7 +355,10 @@ func (c *Cluster) WaitVoters(n int) {
 }
 
 // Cut interrupts the network between two nodes in both directions.
-func (c *Cluster) Cut(a, b int) { c.net.set(a, b); c.net.set(b, a) }
+func (c *Cluster) Cut(a, b int) {
+	c.net.set(a, b)
+	c.net.set(b, a)
+}
 
 // CutOneWay drops what a node sends to another over existing connections. New connections fail in both
 // directions.
@@ -385,10 +404,17 @@ func (c *Cluster) Empty(i int) {
 func (c *Cluster) MoveClock(i int, d time.Duration) { c.nodes[i].clockOffset.Add(int64(d)) }
 
 // Restart starts a killed node with its old directory and address.
-func (c *Cluster) Restart(i int) { c.t.Helper(); c.start(i) }
+func (c *Cluster) Restart(i int) {
+	c.t.Helper()
+	c.start(i)
+}
 
 // RestartElsewhere starts a killed node with its old directory and a new address.
-func (c *Cluster) RestartElsewhere(i int) { c.t.Helper(); c.nodes[i].addr = ""; c.start(i) }
+func (c *Cluster) RestartElsewhere(i int) {
+	c.t.Helper()
+	c.nodes[i].addr = ""
+	c.start(i)
+}
 
 // DataDir returns a node's data directory.
 func (c *Cluster) DataDir(i int) string { return c.nodes[i].cfg.DataDir }

@@ -247,7 +247,8 @@ func (g *Gossip) Write(p []byte) (int, error) {
 	switch {
 	case closed:
 	case first:
-		g.cfg.Log.Warn("a node of another cluster gossips to this one and is ignored: check its addresses", "cluster", id, "from", from)
+		g.cfg.Log.Warn("a node of another cluster gossips to this one and is ignored: check its addresses",
+			"cluster", id, "from", from)
 	case !foreign && (strings.HasPrefix(line, "[ERR]") || strings.HasPrefix(line, "[WARN]")):
 		g.cfg.Log.Info("gossip", "text", line)
 	default:

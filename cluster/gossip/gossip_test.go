@@ -32,7 +32,11 @@ func TestOtherClustersAreIgnored(t *testing.T) {
 		}
 	}
 	// A node that gets in nevertheless, for example over a version without labels, is not listed.
-	for name, meta := range map[string]string{"dave": `{"c":"c2","a":"dave:8001"}`, "erin": `{"a":"erin:8001"}`, "frank": `{"c":"c1","a":"nowhere"}`} {
+	for name, meta := range map[string]string{
+		"dave":  `{"c":"c2","a":"dave:8001"}`,
+		"erin":  `{"a":"erin:8001"}`,
+		"frank": `{"c":"c1","a":"nowhere"}`,
+	} {
 		a.NotifyJoin(&memberlist.Node{Name: name, Meta: []byte(meta)})
 	}
 	if m := a.Members(); len(m) != 1 {
@@ -42,7 +46,12 @@ func TestOtherClustersAreIgnored(t *testing.T) {
 
 func TestAddressInUseIsRefused(t *testing.T) {
 	a := start(t, "alfa", "c1", 1)
-	_, err := gossip.Start(gossip.Config{Name: "x", Bind: a.Addr(), Key: make([]byte, 32), Meta: gossip.Meta{ClusterAddr: "x:1"}})
+	_, err := gossip.Start(gossip.Config{
+		Name: "x",
+		Bind: a.Addr(),
+		Key:  make([]byte, 32),
+		Meta: gossip.Meta{ClusterAddr: "x:1"},
+	})
 	if err == nil {
 		t.Error("two on one port")
 	}
@@ -60,8 +69,11 @@ func start(t *testing.T, name, cluster string, key byte) *started {
 	t.Helper()
 	changed := make(chan struct{}, 100)
 	g, err := gossip.Start(gossip.Config{
-		Name: name, Bind: "127.0.0.1:0", Key: bytes.Repeat([]byte{key}, 32), Changed: func() { changed <- struct{}{} },
-		Meta: gossip.Meta{Cluster: cluster, ClusterAddr: name + ":8001", APIAddr: name + ":8000"},
+		Name:    name,
+		Bind:    "127.0.0.1:0",
+		Key:     bytes.Repeat([]byte{key}, 32),
+		Changed: func() { changed <- struct{}{} },
+		Meta:    gossip.Meta{Cluster: cluster, ClusterAddr: name + ":8001", APIAddr: name + ":8000"},
 	})
 	if err != nil {
 		t.Fatal(err)

@@ -74,7 +74,9 @@ func ParseAuthorities(text []byte) (all Authorities, err error) {
 		keys = append(keys, key)
 	}
 	for _, key := range keys {
-		i := slices.IndexFunc(certs, func(c *x509.Certificate) bool { return key.Public().(ed25519.PublicKey).Equal(c.PublicKey) })
+		i := slices.IndexFunc(certs, func(c *x509.Certificate) bool {
+			return key.Public().(ed25519.PublicKey).Equal(c.PublicKey)
+		})
 		if i < 0 {
 			return nil, errors.New("an authority's key does not belong to its certificate")
 		}
@@ -112,9 +114,9 @@ func LoadAuthorities(dir string, id *Identity) (Authorities, error) {
 	return all, nil
 }
 
-// IssueForAll creates one key that does not expire, with a certificate of each authority. The chain has each certificate
-// followed by its authority, in their order, so a client may pin any of them. No authority signs another: the
-// certificates are useless without this key.
+// IssueForAll creates one key that does not expire, with a certificate of each authority. The chain has each
+// certificate followed by its authority, in their order, so a client may pin any of them. No authority signs another:
+// the certificates are useless without this key.
 func (all Authorities) IssueForAll(subject Subject) (*tls.Certificate, error) {
 	first, err := all[0].Issue(subject, Never())
 	if err != nil {
@@ -137,11 +139,12 @@ func generationOf(ca *x509.Certificate) int {
 	return n
 }
 
-// Superseded reports whether a handshake failed because the other node presented a successor of this identity's authority.
-// That claim is not authenticated.
+// Superseded reports whether a handshake failed because the other node presented a successor of this identity's
+// authority. That claim is not authenticated.
 func (id *Identity) Superseded(err error) bool {
 	failed, ok := errors.AsType[*tls.CertificateVerificationError](err)
-	return ok && errors.As(err, new(x509.UnknownAuthorityError)) && slices.ContainsFunc(failed.UnverifiedCertificates, func(c *x509.Certificate) bool {
-		return c.IsCA && clusterOf(c) == id.ClusterID && generationOf(c) > generationOf(id.CA)
-	})
+	return ok && errors.As(err, new(x509.UnknownAuthorityError)) &&
+		slices.ContainsFunc(failed.UnverifiedCertificates, func(c *x509.Certificate) bool {
+			return c.IsCA && clusterOf(c) == id.ClusterID && generationOf(c) > generationOf(id.CA)
+		})
 }

@@ -1,5 +1,5 @@
-// Package pki creates and stores certificates. A cluster has two authorities: one that its nodes trust, and one that agents
-// pin. All keys are Ed25519; those of a node are in PEM files below DATA/pki with mode 0600.
+// Package pki creates and stores certificates. A cluster has two authorities: one that its nodes trust, and one that
+// agents pin. All keys are Ed25519; those of a node are in PEM files below DATA/pki with mode 0600.
 package pki
 
 import (
@@ -48,10 +48,12 @@ func NewAuthority(clusterID string) (*Authority, error) {
 
 // NewSuccessor creates an authority with a random key that is to replace ca.
 func NewSuccessor(ca *x509.Certificate) (*Authority, error) {
-	return newAuthority(pkix.Name{Organization: ca.Subject.Organization, SerialNumber: strconv.Itoa(generationOf(ca) + 1)}, randomSeed())
+	return newAuthority(pkix.Name{Organization: ca.Subject.Organization, SerialNumber: strconv.Itoa(generationOf(ca) + 1)},
+		randomSeed())
 }
 
-// DeriveAuthority creates the authority whose key is a secret of 32 bytes. The same arguments give the same certificate.
+// DeriveAuthority creates the authority whose key is a secret of 32 bytes. The same arguments give the same
+// certificate.
 func DeriveAuthority(clusterID string, secret []byte) (*Authority, error) {
 	return newAuthority(pkix.Name{Organization: []string{clusterID}}, secret)
 }
@@ -119,13 +121,17 @@ func (a *Authority) certify(key ed25519.PrivateKey, subject Subject, until time.
 	_, _ = rand.Read(serial) // never fails
 	tmpl := &x509.Certificate{
 		SerialNumber: new(big.Int).SetBytes(serial),
-		Subject:      pkix.Name{CommonName: subject.Name, SerialNumber: subject.Instance, Organization: []string{a.ClusterID()}},
-		NotBefore:    notBefore(),
-		NotAfter:     until,
-		KeyUsage:     x509.KeyUsageDigitalSignature,
-		ExtKeyUsage:  []x509.ExtKeyUsage{x509.ExtKeyUsageServerAuth, x509.ExtKeyUsageClientAuth},
-		DNSNames:     []string{subject.Name, NodeName, BusName, "localhost"},
-		IPAddresses:  []net.IP{net.IPv4(127, 0, 0, 1).To4(), net.IPv6loopback},
+		Subject: pkix.Name{
+			CommonName:   subject.Name,
+			SerialNumber: subject.Instance,
+			Organization: []string{a.ClusterID()},
+		},
+		NotBefore:   notBefore(),
+		NotAfter:    until,
+		KeyUsage:    x509.KeyUsageDigitalSignature,
+		ExtKeyUsage: []x509.ExtKeyUsage{x509.ExtKeyUsageServerAuth, x509.ExtKeyUsageClientAuth},
+		DNSNames:    []string{subject.Name, NodeName, BusName, "localhost"},
+		IPAddresses: []net.IP{net.IPv4(127, 0, 0, 1).To4(), net.IPv6loopback},
 	}
 	der, err := x509.CreateCertificate(nil, tmpl, a.cert, key.Public(), a.key)
 	if err != nil {

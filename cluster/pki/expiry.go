@@ -8,8 +8,8 @@ import (
 // soon is when a certificate counts as expiring soon. Those that are renewed automatically have a new one by then.
 const soon = 14 * 24 * time.Hour
 
-// ValidityProblem returns that a certificate has expired, is not valid yet, or expires soon: in two weeks, or in the last
-// fifth of a shorter life. It returns "" if there is no problem.
+// ValidityProblem returns that a certificate has expired, is not valid yet, or expires soon: in two weeks, or in the
+// last fifth of a shorter life. It returns "" if there is no problem.
 func ValidityProblem(cert *x509.Certificate, now time.Time) string {
 	const form = "2006-01-02 15:04 MST"
 	switch left := cert.NotAfter.Sub(now); {

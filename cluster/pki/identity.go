@@ -21,8 +21,9 @@ var (
 	// ErrNotFound means that a directory contains no identity or no authority.
 	ErrNotFound = errors.New("no certificate found")
 	// ErrOtherCluster means that a server's authority is not the pinned one.
-	ErrOtherCluster = errors.New("the server belongs to another cluster than the token: its authority is not the pinned one; " +
-		"after a rotation of the CA, create a new token")
+	ErrOtherCluster = errors.New(
+		"the server belongs to another cluster than the token: its authority is not the pinned one; " +
+			"after a rotation of the CA, create a new token")
 )
 
 // Identity is a node's key and certificate with the authority that it trusts. It is immutable.
@@ -48,7 +49,14 @@ func newIdentity(key ed25519.PrivateKey, certDER []byte, ca *x509.Certificate) (
 	if err := errors.Join(ca.CheckSignatureFrom(ca), cert.CheckSignatureFrom(ca)); err != nil {
 		return nil, fmt.Errorf("the node's certificate is not of this cluster's authority: %w", err)
 	}
-	id := &Identity{Node: cert.Subject.CommonName, Instance: cert.Subject.SerialNumber, ClusterID: clusterOf(cert), CA: ca, cert: cert, key: key}
+	id := &Identity{
+		Node:      cert.Subject.CommonName,
+		Instance:  cert.Subject.SerialNumber,
+		ClusterID: clusterOf(cert),
+		CA:        ca,
+		cert:      cert,
+		key:       key,
+	}
 	if id.Node == "" || id.ClusterID == "" || id.ClusterID != clusterOf(ca) {
 		return nil, errors.New("the node's certificate does not name its node and cluster")
 	}
@@ -152,7 +160,8 @@ func (h *Holder) Identity() *Identity { return h.id.Load() }
 // Replace sets the current identity. It must belong to the same node, and to a trusted authority.
 func (h *Holder) Replace(id *Identity) { h.id.Store(id) }
 
-// Trust replaces the authorities whose certificates are accepted. Until the first call, that is the one of the identity.
+// Trust replaces the authorities whose certificates are accepted. Until the first call, that is the one of the
+// identity.
 func (h *Holder) Trust(all Authorities) { h.trusted.Store(&all) }
 
 // Trusts reports whether the other end of an established connection has a certificate of an authority that is still
@@ -178,7 +187,10 @@ func (h *Holder) roots() (roots []*x509.Certificate) {
 // client sends one; callers that need one must check the connection's PeerCertificates.
 func (h *Holder) ServerTLS() *tls.Config {
 	return &tls.Config{
-		MinVersion: tls.VersionTLS13, Time: h.now, ClientAuth: tls.VerifyClientCertIfGiven, ClientCAs: poolOf(h.roots()...),
+		MinVersion:     tls.VersionTLS13,
+		Time:           h.now,
+		ClientAuth:     tls.VerifyClientCertIfGiven,
+		ClientCAs:      poolOf(h.roots()...),
 		GetCertificate: func(*tls.ClientHelloInfo) (*tls.Certificate, error) { return h.Identity().Certificate(), nil },
 	}
 }
@@ -186,8 +198,13 @@ func (h *Holder) ServerTLS() *tls.Config {
 // ClientTLS returns the configuration for dialing another node of the cluster now.
 func (h *Holder) ClientTLS() *tls.Config {
 	return &tls.Config{
-		MinVersion: tls.VersionTLS13, Time: h.now, RootCAs: poolOf(h.roots()...), ServerName: NodeName,
-		GetClientCertificate: func(*tls.CertificateRequestInfo) (*tls.Certificate, error) { return h.Identity().Certificate(), nil },
+		MinVersion: tls.VersionTLS13,
+		Time:       h.now,
+		RootCAs:    poolOf(h.roots()...),
+		ServerName: NodeName,
+		GetClientCertificate: func(*tls.CertificateRequestInfo) (*tls.Certificate, error) {
+			return h.Identity().Certificate(), nil
+		},
 	}
 }
 

@@ -57,7 +57,10 @@ func TestPinning(t *testing.T) {
 	_, foreign := newCluster(t, "c2", "alfa")
 	shake := func(server *pki.Identity, fingerprint string) error {
 		a, b := net.Pipe()
-		defer func() { _ = a.Close(); _ = b.Close() }()
+		defer func() {
+			_ = a.Close()
+			_ = b.Close()
+		}()
 		go func() { _ = tls.Server(b, pki.NewHolder(server, nil).ServerTLS()).Handshake() }()
 		return tls.Client(a, pki.PinnedTLS(fingerprint, pki.BusName)).Handshake()
 	}

@@ -50,8 +50,9 @@ func Lock(dir string) (io.Closer, error) {
 	}
 	if err := lockFile(f); err != nil {
 		text, _ := io.ReadAll(io.LimitReader(f, 32))
-		return nil, errors.Join(fmt.Errorf("the data directory %s is in use by another server (process %s): stop it, or give another directory: %w",
-			dir, strings.TrimSpace(string(text)), err), f.Close())
+		return nil, errors.Join(
+			fmt.Errorf("the data directory %s is in use by another server (process %s): stop it, or give another directory: %w",
+				dir, strings.TrimSpace(string(text)), err), f.Close())
 	}
 	err = f.Truncate(0)
 	if err == nil {

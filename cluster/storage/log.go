@@ -34,7 +34,8 @@ const (
 
 // RepairAdvice says how to repair a node with a damaged directory.
 const RepairAdvice = "empty the directory cluster below this node's --data, and let it join again with --join and --token-file " +
-	"(without them it creates a second cluster); if the node was alone, keep that directory, which has the keys, and restore a snapshot into a new node"
+	"(without them it creates a second cluster); if the node was alone, keep that directory, which has the keys, " +
+	"and restore a snapshot into a new node"
 
 // ErrDamaged means that data on this node's disk was changed or lost.
 var ErrDamaged = errors.New("the raft log on disk is damaged: " + RepairAdvice)
@@ -86,7 +87,8 @@ func openBackend(o Options) (store backend, err error) {
 	if o.Store == Bolt {
 		store, err = raftboltdb.New(raftboltdb.Options{Path: path, BoltOptions: BoltOptions(), MsgpackUseNewTimeFormat: true})
 	} else if err = MakeDir(path); err == nil {
-		store, err = wal.Open(path, wal.WithSegmentSize(o.SegmentBytes), wal.WithLogger(o.Logger), wal.WithSegmentFiler(newTailFiler(path)))
+		store, err = wal.Open(path, wal.WithSegmentSize(o.SegmentBytes), wal.WithLogger(o.Logger),
+			wal.WithSegmentFiler(newTailFiler(path)))
 	}
 	if err != nil { // the errors of the stores do not distinguish damage from, for example, a full disk
 		return nil, fmt.Errorf("opening the raft log %s: %w (if its files are damaged: %s)", path, err, RepairAdvice)
@@ -112,8 +114,8 @@ type Log struct {
 	votes map[string][]byte // see votes.go
 }
 
-// The cache has more entries than can be in flight, so that replication does not read the disk. It leaves out those with more than
-// cachedEntryBytes, and so holds at most 16 MiB.
+// The cache has more entries than can be in flight, so that replication does not read the disk. It leaves out those
+// with more than cachedEntryBytes, and so holds at most 16 MiB.
 const (
 	cachedEntries    = 1024
 	cachedEntryBytes = 16 << 10
@@ -148,8 +150,10 @@ type Storage struct {
 func Open(o Options) (*Storage, error) {
 	for other, path := range paths(o.Dir) {
 		if _, err := os.Stat(path); other != o.Store && !errors.Is(err, fs.ErrNotExist) {
-			return nil, fmt.Errorf("the raft log in %s is kept by the store %q, and this node is configured to use %q: set raft-store to %q, "+
-				"or remove the node from its cluster, empty its data directory and let it join again", o.Dir, other, o.Store, other)
+			return nil, fmt.Errorf(
+				"the raft log in %s is kept by the store %q, and this node is configured to use %q: set raft-store to %q, "+
+					"or remove the node from its cluster, empty its data directory and let it join again",
+				o.Dir, other, o.Store, other)
 		}
 	}
 	snapshots, err := OpenSnapshots(o.Dir)
@@ -160,7 +164,12 @@ func Open(o Options) (*Storage, error) {
 	if err != nil {
 		return nil, err
 	}
-	l := &Log{store: store, opt: o, disk: &DiskMonitor{slow: o.SlowWrite, reserve: o.Reserve, synced: o.Synced, begin: time.Now()}, newestSnapshot: &snapshots.newest}
+	l := &Log{
+		store:          store,
+		opt:            o,
+		disk:           &DiskMonitor{slow: o.SlowWrite, reserve: o.Reserve, synced: o.Synced, begin: time.Now()},
+		newestSnapshot: &snapshots.newest,
+	}
 	s := &Storage{Log: l, Snapshots: snapshots, Disk: l.disk}
 	if l.mark, err = openEndMark(filepath.Join(o.Dir, "last")); err == nil {
 		err = l.check()
@@ -187,7 +196,8 @@ func (l *Log) check() error {
 		return fmt.Errorf("reading the raft log: %w", err)
 	}
 	if last < l.mark.index {
-		return fmt.Errorf("the raft log in %s ends at entry %d, but entry %d was stored: %w", l.opt.Dir, last, l.mark.index, ErrDamaged)
+		return fmt.Errorf("the raft log in %s ends at entry %d, but entry %d was stored: %w",
+			l.opt.Dir, last, l.mark.index, ErrDamaged)
 	}
 	var e raft.Log
 	if last > 0 {

@@ -27,7 +27,12 @@ func open(t *testing.T, dir, store string) (s *Storage, failed *error) {
 func tryOpen(dir, store string) (*Storage, *error, error) {
 	failed := new(error)
 	s, err := Open(Options{
-		Dir: dir, Store: store, SegmentBytes: 64 << 10, SlowWrite: time.Hour, Failed: func(err error) { *failed = err }, Logger: hclog.NewNullLogger(),
+		Dir:          dir,
+		Store:        store,
+		SegmentBytes: 64 << 10,
+		SlowWrite:    time.Hour,
+		Failed:       func(err error) { *failed = err },
+		Logger:       hclog.NewNullLogger(),
 	})
 	return s, failed, err
 }
@@ -92,7 +97,12 @@ func TestEntryAtWrongPositionIsDamaged(t *testing.T) {
 	} {
 		t.Run(name, func(t *testing.T) {
 			s, failed := open(t, filepath.Join(t.TempDir(), "raft"), Bolt)
-			if err := s.StoreLog(&raft.Log{Index: 7, Term: 3, Type: raft.LogCommand, Data: []byte("what was written")}); err != nil {
+			if err := s.StoreLog(&raft.Log{
+				Index: 7,
+				Term:  3,
+				Type:  raft.LogCommand,
+				Data:  []byte("what was written"),
+			}); err != nil {
 				t.Fatal(err)
 			}
 			under := &oneEntry{}
@@ -108,7 +118,8 @@ func TestEntryAtWrongPositionIsDamaged(t *testing.T) {
 			}
 			under.backend, s.store = s.store, under
 			var l raft.Log
-			if err := s.GetLog(at, &l); errors.Is(err, ErrDamaged) != (damage != nil) || errors.Is(*failed, ErrDamaged) != (damage != nil) {
+			if err := s.GetLog(at, &l); errors.Is(err, ErrDamaged) != (damage != nil) ||
+				errors.Is(*failed, ErrDamaged) != (damage != nil) {
 				t.Errorf("entry %d: %v; the node was ended by %v", at, err, *failed)
 			}
 		})

@@ -17,7 +17,8 @@ import (
 //
 // Every later leader has all committed entries. So a leader that sends an entry with a later term than the
 // snapshot's, for an index that the snapshot covers, does not have that snapshot.
-var ErrRestoreNotCommitted = errors.New("this node holds a restored state that the cluster never committed: " + RepairAdvice)
+var ErrRestoreNotCommitted = errors.New(
+	"this node holds a restored state that the cluster never committed: " + RepairAdvice)
 
 // position is the last log entry that a snapshot covers.
 type position struct {

@@ -17,13 +17,26 @@ import (
 )
 
 // Create starts to write a snapshot.
-func (s *Snapshots) Create(version raft.SnapshotVersion, index, term uint64, conf raft.Configuration, confIndex uint64, _ raft.Transport) (raft.SnapshotSink, error) {
+func (s *Snapshots) Create(
+	version raft.SnapshotVersion,
+	index, term uint64,
+	conf raft.Configuration,
+	confIndex uint64,
+	_ raft.Transport,
+) (raft.SnapshotSink, error) {
 	if version != 1 {
 		return nil, fmt.Errorf("a snapshot of raft's version %d cannot be written", version)
 	}
 	id := s.newID(index, term)
 	k := &sink{store: s, dir: filepath.Join(s.dir, id+tmpSuffix)}
-	k.meta.SnapshotMeta = raft.SnapshotMeta{Version: version, ID: id, Index: index, Term: term, Configuration: conf, ConfigurationIndex: confIndex}
+	k.meta.SnapshotMeta = raft.SnapshotMeta{
+		Version:            version,
+		ID:                 id,
+		Index:              index,
+		Term:               term,
+		Configuration:      conf,
+		ConfigurationIndex: confIndex,
+	}
 	if err := MakeDir(k.dir); err != nil {
 		return nil, err
 	}
@@ -35,8 +48,8 @@ func (s *Snapshots) Create(version raft.SnapshotVersion, index, term uint64, con
 	return k, nil
 }
 
-// newID returns the id of a new snapshot. Its time is later than that of any other snapshot of the same entry, also of an
-// unfinished one: a node may receive a stream again while it replaces the first by a checkpoint.
+// newID returns the id of a new snapshot. Its time is later than that of any other snapshot of the same entry, also of
+// an unfinished one: a node may receive a stream again while it replaces the first by a checkpoint.
 func (s *Snapshots) newID(index, term uint64) string {
 	s.mu.Lock()
 	defer s.mu.Unlock()
@@ -123,7 +136,8 @@ func (s *Snapshots) deleteOld() error {
 	for _, old := range metas[keep:] {
 		path := filepath.Join(s.dir, old.ID)
 		if s.readers[old.ID] == 0 {
-			err = errors.Join(err, os.Rename(path, path+tmpSuffix), os.RemoveAll(path+tmpSuffix)) // renamed first, so that it is never seen incomplete
+			// renamed first, so that it is never seen incomplete
+			err = errors.Join(err, os.Rename(path, path+tmpSuffix), os.RemoveAll(path+tmpSuffix))
 		}
 	}
 	return err

@@ -19,7 +19,8 @@ func startCheckpoint(t *testing.T, s *Snapshots, index uint64) raft.SnapshotSink
 		t.Fatal(err)
 	}
 	dir := k.(*sink).CheckpointDir()
-	if err := errors.Join(os.Mkdir(dir, 0o700), os.WriteFile(filepath.Join(dir, "rows"), []byte("12345"), 0o600)); err != nil {
+	if err := errors.Join(os.Mkdir(dir, 0o700),
+		os.WriteFile(filepath.Join(dir, "rows"), []byte("12345"), 0o600)); err != nil {
 		t.Fatal(err)
 	}
 	return k

@@ -194,8 +194,9 @@ func (s *Snapshots) List() (out []*raft.SnapshotMeta, err error) {
 	return out, err
 }
 
-// Open opens a snapshot. It verifies a stream completely, so that a follower never gets a part of a damaged one.
-// A checkpoint has no bytes to read: its reader has the method CheckpointDir, and keeps that directory until it is closed.
+// Open opens a snapshot. It verifies a stream completely, so that a follower never gets a part of a damaged one. A
+// checkpoint has no bytes to read: its reader has the method CheckpointDir, and keeps that directory until it is
+// closed.
 func (s *Snapshots) Open(id string) (*raft.SnapshotMeta, io.ReadCloser, error) {
 	dir := filepath.Join(s.dir, id)
 	s.mu.Lock()
@@ -208,7 +209,10 @@ func (s *Snapshots) Open(id string) (*raft.SnapshotMeta, io.ReadCloser, error) {
 		return nil, nil, err
 	}
 	if meta.Checkpoint {
-		return &meta.SnapshotMeta, &checkpoint{dir: filepath.Join(dir, checkpointDir), release: sync.OnceFunc(func() { s.release(id) })}, nil
+		return &meta.SnapshotMeta, &checkpoint{
+			dir:     filepath.Join(dir, checkpointDir),
+			release: sync.OnceFunc(func() { s.release(id) }),
+		}, nil
 	}
 	f, err := openState(dir, meta)
 	if err != nil {
@@ -256,7 +260,9 @@ func openState(dir string, meta *snapshotMeta) (*os.File, error) {
 	sum := crc32.New(castagnoli)
 	size, err := io.Copy(sum, f)
 	if err == nil && (size != meta.Size || sum.Sum32() != meta.Sum) {
-		err = fmt.Errorf("the snapshot is damaged: %s has %d bytes with the checksum %08x, and %d bytes with %08x were written", f.Name(), size, sum.Sum32(), meta.Size, meta.Sum)
+		err = fmt.Errorf(
+			"the snapshot is damaged: %s has %d bytes with the checksum %08x, and %d bytes with %08x were written",
+			f.Name(), size, sum.Sum32(), meta.Size, meta.Sum)
 	}
 	if err == nil {
 		_, err = f.Seek(0, io.SeekStart)

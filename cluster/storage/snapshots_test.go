@@ -16,7 +16,8 @@ import (
 )
 
 var someConf = raft.Configuration{Servers: []raft.Server{
-	{Suffrage: raft.Voter, ID: "node-0", Address: "10.0.0.1:7000"}, {Suffrage: raft.Nonvoter, ID: "node-1", Address: "10.0.0.2:7000"},
+	{Suffrage: raft.Voter, ID: "node-0", Address: "10.0.0.1:7000"},
+	{Suffrage: raft.Nonvoter, ID: "node-1", Address: "10.0.0.2:7000"},
 }}
 
 func snapStore(t *testing.T, dir string) *Snapshots {
@@ -74,7 +75,8 @@ func TestSnapshotRoundTrip(t *testing.T) {
 	if err != nil || !bytes.Equal(got, want) {
 		t.Fatalf("%d bytes of %d, %v", len(got), len(want), err)
 	}
-	if meta.Index != 10 || meta.Term != 3 || meta.ConfigurationIndex != 9 || !reflect.DeepEqual(meta.Configuration, someConf) || meta.Size != int64(len(want)) {
+	if meta.Index != 10 || meta.Term != 3 || meta.ConfigurationIndex != 9 ||
+		!reflect.DeepEqual(meta.Configuration, someConf) || meta.Size != int64(len(want)) {
 		t.Errorf("%+v", meta)
 	}
 	if err := VerifySnapshot(filepath.Join(dir, "snapshots", id)); err != nil {
@@ -183,11 +185,16 @@ func TestSnapshotWithWrongLengthIsDamaged(t *testing.T) {
 }
 
 func FuzzSnapshotMeta(f *testing.F) {
-	good, err := (&snapshotMeta{SnapshotMeta: raft.SnapshotMeta{Version: 1, ID: "3-7-1", Index: 7, Term: 3, Configuration: someConf, Size: 5}, Sum: 9}).encode()
+	good, err := (&snapshotMeta{
+		SnapshotMeta: raft.SnapshotMeta{Version: 1, ID: "3-7-1", Index: 7, Term: 3, Configuration: someConf, Size: 5},
+		Sum:          9,
+	}).encode()
 	if err != nil {
 		f.Fatal(err)
 	}
-	for _, text := range [][]byte{good, good[:len(good)-1], append(good[:len(good):len(good)], ' '), appendSum([]byte("{}")), nil} {
+	for _, text := range [][]byte{
+		good, good[:len(good)-1], append(good[:len(good):len(good)], ' '), appendSum([]byte("{}")), nil,
+	} {
 		f.Add(text)
 	}
 	f.Fuzz(func(t *testing.T, text []byte) {

@@ -12,7 +12,8 @@ import (
 
 // vote stores a vote in a new term, as raft does.
 func vote(s raft.StableStore, term uint64, candidate string) error {
-	return errors.Join(s.SetUint64([]byte(termKey), term), s.SetUint64([]byte("LastVoteTerm"), term), s.Set([]byte("LastVoteCand"), []byte(candidate)))
+	return errors.Join(s.SetUint64([]byte(termKey), term), s.SetUint64([]byte("LastVoteTerm"), term),
+		s.Set([]byte("LastVoteCand"), []byte(candidate)))
 }
 
 func votes(s raft.StableStore) string {

@@ -8,11 +8,12 @@ import (
 	"time"
 )
 
-// nameHeadStart is how long a dial by name runs alone. The old address of a node often drops packets instead of refusing them.
+// nameHeadStart is how long a dial by name runs alone. The old address of a node often drops packets instead of
+// refusing them.
 const nameHeadStart = 300 * time.Millisecond
 
-// dialEither dials addr, and if that fails or is slow, also the address that node has announced: DNS may have an old address for
-// as long as its TTL. The first connection wins. If both fail, it returns the error of addr.
+// dialEither dials addr, and if that fails or is slow, also the address that node has announced: DNS may have an old
+// address for as long as its TTL. The first connection wins. If both fail, it returns the error of addr.
 func (m *Mux) dialEither(ctx context.Context, addr, node, direct string, k Kind) (net.Conn, error) {
 	ctx, cancel := context.WithTimeout(ctx, m.opt.HandshakeTimeout)
 	defer cancel()
@@ -61,7 +62,8 @@ func (m *Mux) dialEither(ctx context.Context, addr, node, direct string, k Kind)
 	return nil, err
 }
 
-// only returns options with which a dial refuses all nodes but one. An announced address may be old, or a loopback address.
+// only returns options with which a dial refuses all nodes but one. An announced address may be old, or a loopback
+// address.
 func (o Options) only(node string) Options {
 	authorize := o.AuthorizeOutbound
 	o.AuthorizeOutbound = func(k Kind, p Peer) error {

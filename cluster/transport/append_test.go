@@ -38,7 +38,8 @@ func TestFailedAppendReturnsWhenPeerIsBack(t *testing.T) {
 		}
 		go send()
 		held("while the peer is away")
-		if err := tr.AppendEntries("b", "b:1", &raft.AppendEntriesRequest{Term: 7}, &raft.AppendEntriesResponse{}); err == nil {
+		if err := tr.AppendEntries("b", "b:1", &raft.AppendEntriesRequest{Term: 7},
+			&raft.AppendEntriesResponse{}); err == nil {
 			t.Fatal("a heartbeat without a peer succeeded")
 		}
 		held("after a heartbeat that failed")
@@ -59,7 +60,11 @@ func TestFailedAppendReturnsWhenPeerIsBack(t *testing.T) {
 }
 
 func TestSnapshotTimesOutUnlessPeerAnswersHeartbeats(t *testing.T) {
-	for _, c := range []struct{ heartbeats, want time.Duration }{{0, rpcTimeout}, {12 * time.Second, 20 * time.Second}, {time.Hour, loadFactor * rpcTimeout}} {
+	for _, c := range []struct{ heartbeats, want time.Duration }{
+		{0, rpcTimeout},
+		{12 * time.Second, 20 * time.Second},
+		{time.Hour, loadFactor * rpcTimeout},
+	} {
 		synctest.Test(t, func(t *testing.T) {
 			layer := &silentLayer{}
 			tr := newRaft(raft.NewNetworkTransport(layer, 1, rpcTimeout, io.Discard), RaftOptions{})
@@ -69,7 +74,8 @@ func TestSnapshotTimesOutUnlessPeerAnswersHeartbeats(t *testing.T) {
 			for at := time.Second; at < c.heartbeats; at += time.Second {
 				defer time.AfterFunc(at, func() { tr.countHeartbeat("b") }).Stop()
 			}
-			err := tr.InstallSnapshot("b", "b:1", &raft.InstallSnapshotRequest{Size: 4}, &raft.InstallSnapshotResponse{}, strings.NewReader("rows"))
+			err := tr.InstallSnapshot("b", "b:1", &raft.InstallSnapshotRequest{Size: 4},
+				&raft.InstallSnapshotResponse{}, strings.NewReader("rows"))
 			if elapsed := time.Since(start); err == nil || elapsed != c.want {
 				t.Errorf("with heartbeats for %s it ended after %s: %v", c.heartbeats, elapsed, err)
 			}

@@ -19,7 +19,9 @@ type written struct {
 
 type answered struct{ raft.AppendFuture }
 
-func (w *written) AppendEntries(args *raft.AppendEntriesRequest, _ *raft.AppendEntriesResponse) (raft.AppendFuture, error) {
+func (w *written) AppendEntries(
+	args *raft.AppendEntriesRequest, _ *raft.AppendEntriesResponse,
+) (raft.AppendFuture, error) {
 	w.sent = append(w.sent, *args)
 	w.at = append(w.at, time.Now())
 	return answered{}, nil
@@ -57,7 +59,13 @@ func TestIdleLeaderSendsFewMessages(t *testing.T) {
 		p := &pipeline{AppendPipeline: wire, opt: RaftOptions{Stalled: func() bool { return false }, WaitForEntry: end.grows}}
 		send := func(last, commit uint64, entries int) {
 			t.Helper()
-			args := &raft.AppendEntriesRequest{Term: 3, PrevLogEntry: last, PrevLogTerm: 3, LeaderCommitIndex: commit, Entries: make([]*raft.Log, entries)}
+			args := &raft.AppendEntriesRequest{
+				Term:              3,
+				PrevLogEntry:      last,
+				PrevLogTerm:       3,
+				LeaderCommitIndex: commit,
+				Entries:           make([]*raft.Log, entries),
+			}
 			if f, err := p.AppendEntries(args, &raft.AppendEntriesResponse{}); err != nil || f == nil {
 				t.Fatalf("send %d: %v, %v", last, f, err)
 			}
@@ -136,7 +144,8 @@ func TestPipelineWithoutReaderDoesNotBlock(t *testing.T) {
 			}
 		}
 	}()
-	p, err := newRaft(newTransport(), RaftOptions{Stalled: func() bool { return false }, Done: stop}).AppendEntriesPipeline("peer", peer.LocalAddr())
+	p, err := newRaft(newTransport(), RaftOptions{Stalled: func() bool { return false }, Done: stop}).
+		AppendEntriesPipeline("peer", peer.LocalAddr())
 	if err != nil {
 		t.Fatal(err)
 	}
@@ -144,7 +153,8 @@ func TestPipelineWithoutReaderDoesNotBlock(t *testing.T) {
 	sent := make(chan error, sends)
 	go func() {
 		for i := range sends {
-			_, err := p.AppendEntries(&raft.AppendEntriesRequest{Term: 1, PrevLogEntry: uint64(i)}, &raft.AppendEntriesResponse{})
+			_, err := p.AppendEntries(&raft.AppendEntriesRequest{Term: 1, PrevLogEntry: uint64(i)},
+				&raft.AppendEntriesResponse{})
 			sent <- err
 		}
 	}()

@@ -77,7 +77,10 @@ var errStalled = errors.New("this node's log is stuck, so it must not act as a l
 func NewRaft(m *Mux, o RaftOptions) *RaftTransport {
 	stream := &streamLayer{Listener: m.Listener(Raft), mux: m, advertise: address(o.Advertise), locate: o.Locate}
 	inner := raft.NewNetworkTransportWithConfig(&raft.NetworkTransportConfig{
-		Stream: stream, MaxPool: 3, Timeout: rpcTimeout, Logger: o.Log,
+		Stream:                stream,
+		MaxPool:               3,
+		Timeout:               rpcTimeout,
+		Logger:                o.Log,
 		ServerAddressProvider: byID{},
 	})
 	inner.TimeoutScale = timeoutScale
@@ -86,8 +89,9 @@ func NewRaft(m *Mux, o RaftOptions) *RaftTransport {
 	return t
 }
 
-// byID makes raft dial and pool connections by the id of their server. With addresses, the replication to a removed server
-// could reach its successor at the same address, and a second snapshot would delete entries that the successor has committed.
+// byID makes raft dial and pool connections by the id of their server. With addresses, the replication to a removed
+// server could reach its successor at the same address, and a second snapshot would delete entries that the successor
+// has committed.
 type byID struct{}
 
 func (byID) ServerAddr(id raft.ServerID) (raft.ServerAddress, error) {
@@ -101,7 +105,11 @@ func (*RaftTransport) EncodePeer(_ raft.ServerID, addr raft.ServerAddress) []byt
 
 func newRaft(inner *raft.NetworkTransport, o RaftOptions) *RaftTransport {
 	return &RaftTransport{
-		NetworkTransport: inner, opt: o, heartbeats: map[raft.ServerID]uint64{}, answered: map[raft.ServerID]time.Time{}, loading: map[raft.ServerID]time.Time{},
+		NetworkTransport: inner,
+		opt:              o,
+		heartbeats:       map[raft.ServerID]uint64{},
+		answered:         map[raft.ServerID]time.Time{},
+		loading:          map[raft.ServerID]time.Time{},
 	}
 }
 
@@ -121,13 +129,19 @@ func (t *RaftTransport) isLeader(term uint64) bool {
 }
 
 // AppendEntries sends entries or a heartbeat.
-func (t *RaftTransport) AppendEntries(id raft.ServerID, target raft.ServerAddress, args *raft.AppendEntriesRequest, resp *raft.AppendEntriesResponse) error {
+func (t *RaftTransport) AppendEntries(
+	id raft.ServerID,
+	target raft.ServerAddress,
+	args *raft.AppendEntriesRequest,
+	resp *raft.AppendEntriesResponse,
+) error {
 	before := t.heartbeatsOf(id)
 	err := errStalled
 	if !t.opt.Stalled() {
 		err = t.NetworkTransport.AppendEntries(id, target, args, resp)
 	}
-	heartbeat := args.PrevLogEntry == 0 && args.PrevLogTerm == 0 && args.LeaderCommitIndex == 0 && len(args.Entries) == 0 // as raft makes them
+	// As raft makes them.
+	heartbeat := args.PrevLogEntry == 0 && args.PrevLogTerm == 0 && args.LeaderCommitIndex == 0 && len(args.Entries) == 0
 	switch {
 	case heartbeat && err == nil:
 		t.countHeartbeat(id)
@@ -139,8 +153,13 @@ func (t *RaftTransport) AppendEntries(id raft.ServerID, target raft.ServerAddres
 
 // InstallSnapshot sends a snapshot. It sends a checkpoint as a stream, and only to a peer that answers heartbeats: raft
 // also tries to reach dead peers, and finding the size of the stream reads all rows.
-func (t *RaftTransport) InstallSnapshot(id raft.ServerID, target raft.ServerAddress, args *raft.InstallSnapshotRequest, resp *raft.InstallSnapshotResponse,
-	data io.Reader) error {
+func (t *RaftTransport) InstallSnapshot(
+	id raft.ServerID,
+	target raft.ServerAddress,
+	args *raft.InstallSnapshotRequest,
+	resp *raft.InstallSnapshotResponse,
+	data io.Reader,
+) error {
 	if c, ok := data.(interface{ CheckpointDir() string }); ok {
 		before := t.heartbeatsOf(id)
 		t.waitForPeer(id, args.Term, before, time.After(rpcTimeout))
@@ -166,8 +185,8 @@ func (t *RaftTransport) setLoading(id raft.ServerID, until time.Time) {
 	t.loading[id] = until
 }
 
-// isLoading reports whether to wait longer for a peer. It answers a snapshot only when it has written the rows to its disk.
-// Raft would send it again after its timeout, and a peer with a slow disk would never catch up.
+// isLoading reports whether to wait longer for a peer. It answers a snapshot only when it has written the rows to its
+// disk. Raft would send it again after its timeout, and a peer with a slow disk would never catch up.
 func (t *RaftTransport) isLoading(id raft.ServerID) bool {
 	t.mu.Lock()
 	defer t.mu.Unlock()
@@ -236,12 +255,19 @@ const (
 )
 
 // AppendEntriesPipeline opens a pipeline to a peer.
-func (t *RaftTransport) AppendEntriesPipeline(id raft.ServerID, target raft.ServerAddress) (raft.AppendPipeline, error) {
+func (t *RaftTransport) AppendEntriesPipeline(
+	id raft.ServerID, target raft.ServerAddress,
+) (raft.AppendPipeline, error) {
 	inner, err := t.NetworkTransport.AppendEntriesPipeline(id, target)
 	if err != nil {
 		return nil, err
 	}
-	p := &pipeline{AppendPipeline: inner, opt: t.opt, out: make(chan raft.AppendFuture, pipelineAnswers), done: make(chan struct{})}
+	p := &pipeline{
+		AppendPipeline: inner,
+		opt:            t.opt,
+		out:            make(chan raft.AppendFuture, pipelineAnswers),
+		done:           make(chan struct{}),
+	}
 	go p.drain()
 	return p, nil
 }
@@ -263,7 +289,9 @@ func (p *pipeline) drain() {
 
 // AppendEntries sends entries or the commit index. A message without news is skipped and counts as sent; the
 // call may then take up to idleInterval.
-func (p *pipeline) AppendEntries(args *raft.AppendEntriesRequest, resp *raft.AppendEntriesResponse) (raft.AppendFuture, error) {
+func (p *pipeline) AppendEntries(
+	args *raft.AppendEntriesRequest, resp *raft.AppendEntriesResponse,
+) (raft.AppendFuture, error) {
 	next := struct{ entry, commit uint64 }{args.PrevLogEntry + uint64(len(args.Entries)), args.LeaderCommitIndex}
 	if rest := idleInterval - time.Since(p.sent); p.resp != nil && next == p.last && rest > 0 {
 		if next.commit < next.entry || p.opt.WaitForEntry(next.entry, rest) {
@@ -315,7 +343,11 @@ func (s *streamLayer) Dial(server raft.ServerAddress, timeout time.Duration) (ne
 	}
 	// Raft waits for running transfers before it stops, and a snapshot to a peer that no longer reads takes
 	// minutes.
-	return &raftConn{Conn: c, isLoading: func() bool { return s.isLoading(id) }, unhook: context.AfterFunc(s.mux.ctx, func() { _ = closePlain(c) })}, nil
+	return &raftConn{
+		Conn:      c,
+		isLoading: func() bool { return s.isLoading(id) },
+		unhook:    context.AfterFunc(s.mux.ctx, func() { _ = closePlain(c) }),
+	}, nil
 }
 
 func (s *streamLayer) dialNode(addr string, id raft.ServerID, timeout time.Duration) (net.Conn, error) {

@@ -49,8 +49,8 @@ type Options struct {
 	// Disconnected is called, from any goroutine, after the last accepted connection of one kind from a node was
 	// closed. It may be nil.
 	Disconnected func(k Kind, p Peer)
-	// Announced returns, for an address with a host name, the node that has it and the same address with the IP address that this
-	// node has announced; "" if there is none. It may be nil.
+	// Announced returns, for an address with a host name, the node that has it and the same address with the IP address
+	// that this node has announced; "" if there is none. It may be nil.
 	Announced func(addr string) (node, direct string)
 	Log       *slog.Logger
 }
@@ -107,8 +107,12 @@ type Mux struct {
 func New(ln net.Listener, id *pki.Holder, opt Options) *Mux {
 	opt = opt.withDefaults()
 	m := &Mux{
-		opt: opt, ln: ln, id: id, dialed: map[*dialedConn]tls.ConnectionState{},
-		queues: map[Kind]*queue{}, open: map[*acceptedConn]struct{}{},
+		opt:    opt,
+		ln:     ln,
+		id:     id,
+		dialed: map[*dialedConn]tls.ConnectionState{},
+		queues: map[Kind]*queue{},
+		open:   map[*acceptedConn]struct{}{},
 	}
 	m.ctx, m.stop = context.WithCancel(context.Background())
 	for _, k := range []Kind{Raft, Forward, Hub, Stream, Recordings, Join} {

@@ -40,7 +40,9 @@ func TestConnectionsReachListenerOfTheirKind(t *testing.T) {
 func TestNodeIsDisconnectedWhenItsLastConnectionOfKindCloses(t *testing.T) {
 	ca := authority(t)
 	disconnected := make(chan string, 4)
-	m := node(t, ca, "alfa", transport.Options{Disconnected: func(_ transport.Kind, p transport.Peer) { disconnected <- p.Name }})
+	m := node(t, ca, "alfa", transport.Options{
+		Disconnected: func(_ transport.Kind, p transport.Peer) { disconnected <- p.Name },
+	})
 	accept := func(from string, k transport.Kind) net.Conn {
 		c, err := node(t, ca, from, transport.Options{}).Dial(t.Context(), m.Addr().String(), k)
 		if err != nil {
@@ -97,7 +99,8 @@ func TestOnlyJoinNeedsNoCertificate(t *testing.T) {
 	if _, err := foreign.Dial(t.Context(), m.Addr().String(), transport.Raft); err == nil {
 		t.Error("a node of another cluster took this one for its own")
 	}
-	if _, err := transport.DialJoin(t.Context(), m.Addr().String(), pki.Fingerprint(other.Cert().Raw), transport.Options{}); err == nil {
+	if _, err := transport.DialJoin(t.Context(), m.Addr().String(),
+		pki.Fingerprint(other.Cert().Raw), transport.Options{}); err == nil {
 		t.Error("joined a cluster that the token does not pin")
 	}
 }
@@ -208,7 +211,10 @@ func works(t *testing.T, ca *pki.Authority, m *transport.Mux) {
 
 func echo(t *testing.T, a, b net.Conn) {
 	t.Helper()
-	defer func() { _ = a.Close(); _ = b.Close() }()
+	defer func() {
+		_ = a.Close()
+		_ = b.Close()
+	}()
 	if _, err := io.WriteString(a, "hello"); err != nil {
 		t.Fatal(err)
 	}
@@ -260,9 +266,15 @@ func TestRaftTransportRefusesOtherNodesAtAMembersAddress(t *testing.T) {
 	a := node(t, ca, "alfa", transport.Options{})
 	b := node(t, ca, "bravo", transport.Options{})
 	c := node(t, ca, "charlie", transport.Options{})
-	at := map[raft.ServerID][]string{"bravo/1": {c.Addr().String(), b.Addr().String()}, "delta/1": {c.Addr().String()}, "bravo/0": {b.Addr().String()}}
+	at := map[raft.ServerID][]string{
+		"bravo/1": {c.Addr().String(), b.Addr().String()},
+		"delta/1": {c.Addr().String()},
+		"bravo/0": {b.Addr().String()},
+	}
 	tr := transport.NewRaft(a, transport.RaftOptions{
-		Advertise: "alfa.example:8001", Log: hclog.NewNullLogger(), Locate: func(id raft.ServerID) []string { return at[id] },
+		Advertise: "alfa.example:8001",
+		Log:       hclog.NewNullLogger(),
+		Locate:    func(id raft.ServerID) []string { return at[id] },
 	})
 	t.Cleanup(func() { _ = tr.Close() })
 	peer := transport.NewRaft(b, transport.RaftOptions{Advertise: "bravo.example:8001", Log: hclog.NewNullLogger()})
@@ -274,7 +286,8 @@ func TestRaftTransportRefusesOtherNodesAtAMembersAddress(t *testing.T) {
 	}()
 	// All have one address in raft's configuration. The connection to the first one is pooled, and must serve no other.
 	for _, c := range [][2]string{
-		{"bravo/1", ""}, {"delta/1", "is the address of charlie/1, not of delta/1"}, {"bravo/0", "of bravo/1, not of bravo/0"}, {"bravo/2", "is no member"},
+		{"bravo/1", ""}, {"delta/1", "is the address of charlie/1, not of delta/1"},
+		{"bravo/0", "of bravo/1, not of bravo/0"}, {"bravo/2", "is no member"},
 	} {
 		var vote raft.RequestVoteResponse
 		id := raft.ServerID(c[0])

@@ -53,18 +53,27 @@ Flags:
 `
 
 // parseApply parses the command line of apply or check. Flags may follow the argument.
-func parseApply(name string, args []string, manager *managerFlags, stderr io.Writer) (o standalone.Options, root string, err error) {
+func parseApply(
+	name string, args []string, manager *managerFlags, stderr io.Writer,
+) (o standalone.Options, root string, err error) {
 	fs := flag.NewFlagSet("muster-agent "+name, flag.ContinueOnError)
 	fs.SetOutput(stderr)
-	fs.Usage = func() { fmt.Fprint(stderr, applyUsage); fs.PrintDefaults() }
+	fs.Usage = func() {
+		fmt.Fprint(stderr, applyUsage)
+		fs.PrintDefaults()
+	}
 	var values, secrets list
-	fs.Var(&values, "set", "`KEY=VALUE` of a setting: a string, or a number, boolean, list or object in JSON; may be repeated")
-	fs.Var(&secrets, "secret", "`KEY=FILE` reads a setting from a file (- is standard input) and masks it in all output; may be repeated")
+	fs.Var(&values, "set",
+		"`KEY=VALUE` of a setting: a string, or a number, boolean, list or object in JSON; may be repeated")
+	fs.Var(&secrets, "secret",
+		"`KEY=FILE` reads a setting from a file (- is standard input) and masks it in all output; may be repeated")
 	fs.BoolVar(&o.DryRun, "dry-run", false, "change nothing, and show what would change")
 	fs.BoolVar(&o.RunChecks, "run-checks", false, "in a dry run, run the checks of commands, which may do anything")
 	fs.BoolVar(&o.Diff, "diff", false, "show how the contents of files differ, with secrets masked")
-	fs.StringVar(&root, "root", "", "`DIR` to write files below, for trials without root; skips packages, services and accounts, but commands and handlers' programs run unconfined")
-	fs.StringVar(&o.State, "state", "", "`DIR` that remembers which handlers have run; default: that of the agent (below --root), or ~/.local/state/muster-agent if you are not root")
+	fs.StringVar(&root, "root", "", "`DIR` to write files below, for trials without root; "+
+		"skips packages, services and accounts, but commands and handlers' programs run unconfined")
+	fs.StringVar(&o.State, "state", "", "`DIR` that remembers which handlers have run; default: "+
+		"that of the agent (below --root), or ~/.local/state/muster-agent if you are not root")
 	fs.DurationVar(&o.StepTimeout, "step-timeout", agent.DefaultStepTimeout, "how long one step may take")
 	manager.define(fs)
 	var paths []string

@@ -89,7 +89,8 @@ func TestApplyConvergesAndCheckChangesNothing(t *testing.T) {
 	if err := os.Chmod(filepath.Join(r.root, "etc/web.conf"), 0o600); err != nil {
 		t.Fatal(err)
 	}
-	r.run("apply --dry-run --diff --set port=90", 2, "content differs (+1 −1)", "mode 0600 instead of 0644", "-port 81\n+port 91\n")
+	r.run("apply --dry-run --diff --set port=90", 2, "content differs (+1 −1)",
+		"mode 0600 instead of 0644", "-port 81\n+port 91\n")
 	r.expect("etc/web.conf", "port 81\nversion 3.10\n")
 	r.app = filepath.Join(r.app, "definition.yaml")
 	r.run("apply --diff --set port=90 --set version=[1]", 2, "+port 91")
@@ -146,7 +147,8 @@ handlers:
 
 func TestHandlersRunOnceForEachChange(t *testing.T) {
 	t.Parallel()
-	r := newTrial(t, handlersApplication, "files/a", "#!/bin/sh\necho a >>log\n", "files/b", "#!/bin/sh\ntest -e ready && echo b${n} >>log\n")
+	r := newTrial(t, handlersApplication, "files/a", "#!/bin/sh\necho a >>log\n", "files/b",
+		"#!/bin/sh\ntest -e ready && echo b${n} >>log\n")
 	r.run("apply", 6, "failed /b: ended with status 1")
 	r.run("apply", 4)
 	r.run("check", 2, "would change /b: run")
@@ -161,9 +163,13 @@ func TestHandlersRunOnceForEachChange(t *testing.T) {
 
 func TestKilledApplyReportsItsActionAsInterrupted(t *testing.T) {
 	t.Parallel()
-	r := newTrial(t, handlersApplication, "files/a", "#!/bin/sh\necho a >>log\n", "files/b", "#!/bin/sh\necho b >>log\ntest -e began && exit\n: >began\nexec sleep 120\n")
+	r := newTrial(t, handlersApplication, "files/a", "#!/bin/sh\necho a >>log\n", "files/b",
+		"#!/bin/sh\necho b >>log\ntest -e began && exit\n: >began\nexec sleep 120\n")
 	p := start(t, "apply", r.app, "--root", r.root)
-	poll.Until(t, "the second action", func() bool { _, err := os.Stat(filepath.Join(r.root, "began")); return err == nil })
+	poll.Until(t, "the second action", func() bool {
+		_, err := os.Stat(filepath.Join(r.root, "began"))
+		return err == nil
+	})
 	r.run("apply", 1, "another muster-agent apply")
 	p.end(syscall.SIGKILL)
 	r.run("apply", 4, "failed /b: interrupted")
@@ -198,7 +204,8 @@ handlers: [{"on": [_install, pw], do: [{action: execute, resource: "file://show"
 
 func TestApplyWritesATree(t *testing.T) {
 	t.Parallel()
-	r := newTrial(t, "name: site\ntrees: [{name: t, path: /srv/t, templates: ['*.conf']}]", "trees/t/d/a.conf", "${port}", "trees/t/a.js", "${port}")
+	r := newTrial(t, "name: site\ntrees: [{name: t, path: /srv/t, templates: ['*.conf']}]",
+		"trees/t/d/a.conf", "${port}", "trees/t/a.js", "${port}")
 	r.run("apply --set port=80", 2)
 	r.expect("srv/t/d/a.conf", "80")
 	r.expect("srv/t/a.js", "${port}")

@@ -33,7 +33,9 @@ import (
 
 // collections creates all collections of this agent for the machine, or for the directory root. The agent's own
 // state cannot be read through them.
-func collections(root, state string, manager managerFlags, contents func(digest string) ([]byte, error)) (all []resource.Collection, closeAll func(), err error) {
+func collections(
+	root, state string, manager managerFlags, contents func(digest string) ([]byte, error),
+) (all []resource.Collection, closeAll func(), err error) {
 	m, err := sys.New(sys.Options{Root: root, Unprivileged: root != "" && os.Geteuid() != 0})
 	if err != nil {
 		return nil, nil, fmt.Errorf("open the machine: %w", err)
@@ -65,7 +67,8 @@ func collections(root, state string, manager managerFlags, contents func(digest 
 type managerFlags struct{ packages, services string }
 
 func (m *managerFlags) define(fs *flag.FlagSet) {
-	const usage = "`NAME` of the package manager: apt, dnf (also for yum), zypper, pacman or apk; default: chosen by looking at the machine"
+	const usage = "`NAME` of the package manager: apt, dnf (also for yum), zypper, pacman or apk; default: " +
+		"chosen by looking at the machine"
 	fs.Func("package-manager", usage, func(name string) error {
 		m.packages = name
 		if name == "" {
@@ -73,13 +76,14 @@ func (m *managerFlags) define(fs *flag.FlagSet) {
 		}
 		return pkgname.CheckManager(name)
 	})
-	fs.Func("service-manager", "`NAME` of the service manager: systemd, openrc or sysv; default: the one that runs", func(name string) error {
-		m.services = name
-		if !slices.Contains([]string{"", "systemd", "openrc", "sysv"}, name) {
-			return errors.New("use systemd, openrc or sysv")
-		}
-		return nil
-	})
+	fs.Func("service-manager", "`NAME` of the service manager: systemd, openrc or sysv; default: the one that runs",
+		func(name string) error {
+			m.services = name
+			if !slices.Contains([]string{"", "systemd", "openrc", "sysv"}, name) {
+				return errors.New("use systemd, openrc or sysv")
+			}
+			return nil
+		})
 }
 
 // loadFirewall loads the firewall rules after a boot, before they are watched.

@@ -34,7 +34,8 @@ resources:
 `)
 	settings := " --set release=7 --secret pw=" + r.write(t.TempDir(), "pw", "hunter2")
 	r.write(r.root, "etc/shop.ini", "password = hunter1\n")
-	out := r.run("apply --dry-run"+settings, 2, "would change INI key /etc/shop.ini##password: value differs", "link /srv/current: missing")
+	out := r.run("apply --dry-run"+settings, 2, "would change INI key /etc/shop.ini##password: value differs",
+		"link /srv/current: missing")
 	out += r.run("apply"+settings, 2, "0 failed")
 	r.expect("etc/shop.ini", "password = hunter2\n")
 	out += r.run("check"+settings, 0, "0 would change")
@@ -90,7 +91,8 @@ resources:
 		r.expectMissing("x")
 		secret, _ := os.ReadFile(filepath.Join(r.root, "conf"))
 		arguments, _ := os.ReadFile(filepath.Join(r.root, "arguments"))
-		if len(secret) != 32 || len(arguments) == 0 || strings.Contains(out+string(arguments), string(secret)) || slices.Contains(secrets, string(secret)) {
+		if len(secret) != 32 || len(arguments) == 0 || strings.Contains(out+string(arguments), string(secret)) ||
+			slices.Contains(secrets, string(secret)) {
 			t.Errorf("the secret %q, after %q:\n%s\n%s", secret, secrets, out, arguments)
 		}
 		secrets = append(secrets, string(secret))

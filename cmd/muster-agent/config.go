@@ -24,7 +24,8 @@ const defaultConfig = "/etc/muster-agent/agent.yaml"
 // parseWithConfig parses args, then sets the flags that they leave out from the configuration file. The keys of the
 // file are the flags of the run command; those that set does not define are ignored.
 func parseWithConfig(set *flag.FlagSet, args []string, stderr io.Writer) error {
-	file := set.String("config", defaultConfig, "YAML `FILE` whose keys are the flags of muster-agent run; flags win over it")
+	file := set.String("config", defaultConfig,
+		"YAML `FILE` whose keys are the flags of muster-agent run; flags win over it")
 	if err := parse(set, args, stderr); err != nil {
 		return err
 	}
@@ -70,7 +71,8 @@ func decodeConfig(data []byte) (map[string][]string, error) {
 		node := nodes[name]
 		f := known.Lookup(name)
 		if f == nil {
-			return nil, fmt.Errorf("line %d: there is no setting %q; the keys are the flags in muster-agent run --help", node.Line, name)
+			return nil, fmt.Errorf("line %d: there is no setting %q; the keys are the flags in muster-agent run --help",
+				node.Line, name)
 		}
 		items := []*yaml.Node{&node}
 		switch f.Value.(type) {
@@ -80,7 +82,8 @@ func decodeConfig(data []byte) (map[string][]string, error) {
 			}
 		}
 		if len(items) == 0 { // the default would apply, which allows everything
-			return nil, fmt.Errorf("line %d: %s is an empty list; give a value, such as inventory for allow, or delete the line", node.Line, name)
+			return nil, fmt.Errorf("line %d: %s is an empty list; give a value, such as inventory for allow, or delete the line",
+				node.Line, name)
 		}
 		for _, item := range items {
 			if item.Kind != yaml.ScalarNode || item.Tag == "!!null" {

@@ -27,7 +27,8 @@ func TestFlagsWinOverTheConfiguration(t *testing.T) {
 		set := flag.NewFlagSet("", flag.ContinueOnError)
 		f.define(set)
 		err := parseWithConfig(set, append(strings.Fields(args), "--name", "web2", "--config", path), io.Discard)
-		if err != nil || !slices.Equal(f.urls, urls) || f.name != "web2" || f.state != "/srv/agent" || f.tokenFile != filepath.Join(filepath.Dir(path), "token") {
+		if err != nil || !slices.Equal(f.urls, urls) || f.name != "web2" || f.state != "/srv/agent" ||
+			f.tokenFile != filepath.Join(filepath.Dir(path), "token") {
 			t.Errorf("%q: %+v, %v", args, f, err)
 		}
 	}
@@ -46,11 +47,13 @@ func TestWrongConfigurationIsExplained(t *testing.T) {
 		"step-timeout: soon":   `"soon" is no value for step-timeout`,
 		"BUS=amqps://a":        "write lines like",
 	} {
-		if code, _, stderr := run(t, "run", "--config", writeConfig(t, text)); code != exitUsage || !strings.Contains(stderr, want) {
+		if code, _, stderr := run(t, "run", "--config", writeConfig(t, text)); code != exitUsage ||
+			!strings.Contains(stderr, want) {
 			t.Errorf("%q: status %d, %s", text, code, stderr)
 		}
 	}
-	if code, _, stderr := run(t, "status", "--config", "/nowhere"); code != exitFailed || !strings.Contains(stderr, "/nowhere") {
+	if code, _, stderr := run(t, "status", "--config", "/nowhere"); code != exitFailed ||
+		!strings.Contains(stderr, "/nowhere") {
 		t.Errorf("a missing file: status %d, %s", code, stderr)
 	}
 }
@@ -74,15 +77,18 @@ func TestCredentialsFillInAndTheBusOutlivesThem(t *testing.T) {
 		}
 	}
 	var fresh runFlags
-	if err := fresh.useCredentials([]string{"/nowhere", dir}, config); err != nil || fresh.tokenFile != filepath.Join(dir, "muster.token") {
+	if err := fresh.useCredentials([]string{"/nowhere", dir}, config); err != nil ||
+		fresh.tokenFile != filepath.Join(dir, "muster.token") {
 		t.Errorf("%+v, %v", fresh, err)
 	}
 	configured := runFlags{urls: list{"amqps://c"}, tokenFile: config}
-	if err := configured.useCredentials([]string{dir}, config); err != nil || len(configured.urls) != 1 || configured.tokenFile != config {
+	if err := configured.useCredentials([]string{dir}, config); err != nil ||
+		len(configured.urls) != 1 || configured.tokenFile != config {
 		t.Errorf("credentials won over flags: %+v, %v", configured, err)
 	}
 	saved, _ := os.ReadFile(config)
-	if values, err := decodeConfig(saved); err != nil || !slices.Equal(values["bus"], []string{"amqps://a", "amqps://[::1]"}) {
+	if values, err := decodeConfig(saved); err != nil ||
+		!slices.Equal(values["bus"], []string{"amqps://a", "amqps://[::1]"}) {
 		t.Errorf("%v in:\n%s", err, saved)
 	}
 }

@@ -16,7 +16,8 @@ func TestExampleProxyRendersItsSettings(t *testing.T) {
 	r := example(t, "proxy")
 	r.run("apply", 2)
 	r.run("check", 0)
-	r.run("check --diff --set maintenance=true --set port=81", 2, "+        return 503;", "-        proxy_pass http://backends;", "+    listen 81;")
+	r.run("check --diff --set maintenance=true --set port=81", 2, "+        return 503;",
+		"-        proxy_pass http://backends;", "+    listen 81;")
 }
 
 func TestExampleBasicsKeepsOtherKeysOfTheFile(t *testing.T) {

@@ -26,9 +26,12 @@ func newGuard(root string, manager managerFlags, standalone bool) (*risky.Guard,
 	}
 	system, err := sys.New(sys.Options{})
 	return &risky.Guard{
-		System: system, AtBoot: (root == "" || root == "/") && os.Geteuid() == 0,
-		Argv: []string{program, "guard", "--root=" + root, "--package-manager=" + manager.packages, "--service-manager=" + manager.services,
-			fmt.Sprint("--standalone=", standalone), "--state"},
+		System: system,
+		AtBoot: (root == "" || root == "/") && os.Geteuid() == 0,
+		Argv: []string{
+			program, "guard", "--root=" + root, "--package-manager=" + manager.packages, "--service-manager=" + manager.services,
+			fmt.Sprint("--standalone=", standalone), "--state",
+		},
 	}, err
 }
 

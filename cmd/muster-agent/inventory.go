@@ -26,12 +26,18 @@ import (
 const defaultPluginDir = "/etc/muster-agent/plugins"
 
 func (f *runFlags) definePluginDir(fs *flag.FlagSet) {
-	fs.StringVar(&f.pluginDir, "plugin-dir", "", "`DIR` with the *.cfg files of inventory commands, and optionally the file \""+inventory.AllowedFile+
-		"\" that names those that may run (default: "+defaultPluginDir+", below --root)")
+	fs.StringVar(&f.pluginDir, "plugin-dir", "",
+		"`DIR` with the *.cfg files of inventory commands, and optionally the file \""+inventory.AllowedFile+
+			"\" that names those that may run (default: "+defaultPluginDir+", below --root)")
 }
 
 func (f *runFlags) machine() inventory.Linux {
-	return inventory.Linux{Root: f.root, PluginDir: cmp.Or(f.pluginDir, f.root+defaultPluginDir), Allow: f.access.Allow, Hypervisor: f.hypervisor.String()}
+	return inventory.Linux{
+		Root:       f.root,
+		PluginDir:  cmp.Or(f.pluginDir, f.root+defaultPluginDir),
+		Allow:      f.access.Allow,
+		Hypervisor: f.hypervisor.String(),
+	}
 }
 
 // inventoryCommand lists the inventory commands of this machine, or executes the one that args begin with.
@@ -86,7 +92,8 @@ func inventoryCommand(ctx context.Context, args []string, stdout, stderr io.Writ
 	return nil
 }
 
-// patcherOf returns what patches and reboots a machine. It is nil for one that is confined or has simulated collections.
+// patcherOf returns what patches and reboots a machine. It is nil for one that is confined or has simulated
+// collections.
 func patcherOf(m *sys.Machine, all []resource.Collection, file string) agent.Patcher {
 	for _, c := range all {
 		if real, ok := c.(*packages.Collection); ok && !m.Confined() {

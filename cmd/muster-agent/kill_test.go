@@ -25,15 +25,21 @@ func file(t testing.TB, path, content string) wire.Step {
 	}
 	watch := true
 	return wire.Step{
-		Collection: "files", Resource: path, Verb: wire.VerbApply, Want: want, Monitor: &watch,
-		Origin: wire.Origin{Application: "app", Type: "files", Name: path},
+		Collection: "files",
+		Resource:   path,
+		Verb:       wire.VerbApply,
+		Want:       want,
+		Monitor:    &watch,
+		Origin:     wire.Origin{Application: "app", Type: "files", Name: path},
 	}
 }
 
 // script returns a step that appends a line to the file lines, slowly.
 func script(t testing.TB, line string) wire.Step {
 	t.Helper()
-	args, err := json.Marshal(map[string]any{"argv": []string{"sh", "-c", "sleep 0.01; echo " + line + " >> lines; sleep 0.01"}})
+	args, err := json.Marshal(map[string]any{"argv": []string{
+		"sh", "-c", "sleep 0.01; echo " + line + " >> lines; sleep 0.01",
+	}})
 	if err != nil {
 		t.Fatal(err)
 	}
@@ -54,7 +60,9 @@ func killAtRandomMoments(t *testing.T, kills int) {
 	random := rand.New(rand.NewPCG(seed, 1))
 	o := agenttest.Start(t)
 	root := t.TempDir()
-	args := []string{"run", "--bus", o.URL, "--token-file", o.TokenFile(), "--state", t.TempDir(), "--root", root, "--name", "web1"}
+	args := []string{
+		"run", "--bus", o.URL, "--token-file", o.TokenFile(), "--state", t.TempDir(), "--root", root, "--name", "web1",
+	}
 	p := start(t, args...)
 	id := o.WaitForAgent()
 	if o.HostName(id) != "web1" {
@@ -126,7 +134,8 @@ func TestDriftReachesTheOrchestrator(t *testing.T) {
 func reportDrift(t *testing.T, limit time.Duration) {
 	o := agenttest.Start(t)
 	root := t.TempDir()
-	start(t, "run", "--bus", "amqps://127.0.0.1:1", "--bus", o.URL, "--token-file", o.TokenFile(), "--state", t.TempDir(), "--root", root)
+	start(t, "run", "--bus", "amqps://127.0.0.1:1", "--bus", o.URL, "--token-file",
+		o.TokenFile(), "--state", t.TempDir(), "--root", root)
 	order := o.Order(o.WaitForAgent(), 1, file(t, "/motd", "hello\n"))
 	o.SendUntil(order, "the agent on the bus", func() bool { return o.Completed(order) })
 	// The best of a few attempts counts, since the machine may be busy.
@@ -139,7 +148,8 @@ func reportDrift(t *testing.T, limit time.Duration) {
 		started := time.Now()
 		poll.Until(t, "the alert", func() bool { return len(o.Alerts()) > before })
 		best = min(best, time.Since(started))
-		if a := o.Alerts()[before]; a.Compliant || a.Collection != "files" || a.Resource != "/motd" || a.Origin.Application != "app" {
+		if a := o.Alerts()[before]; a.Compliant || a.Collection != "files" ||
+			a.Resource != "/motd" || a.Origin.Application != "app" {
 			t.Errorf("%+v", a)
 		}
 		repair := o.Order(o.WaitForAgent(), n, file(t, "/motd", "hello\n"))

@@ -112,7 +112,8 @@ func command(ctx context.Context, args []string, stdout, stderr io.Writer) int {
 	case "help", "--help", "-help", "-h":
 		fmt.Fprint(stdout, usage)
 	default:
-		err = usageError(fmt.Sprintf("unknown command %q; the commands are run, apply, check, status, doctor, pause, resume, inventory, plugin, providers, version", args[0]))
+		err = usageError(fmt.Sprintf("unknown command %q; the commands are run, apply, check, status, doctor, pause, "+
+			"resume, inventory, plugin, providers, version", args[0]))
 	}
 	return exitCode(err, stderr)
 }

@@ -24,7 +24,8 @@ import (
 const runAsAgent = "MUSTER_TEST_AS_AGENT"
 
 func TestMain(m *testing.M) {
-	if os.Getenv(runAsAgent) != "" || slices.Contains(os.Args, plugin.SupervisorCommand) { // plugins run below a copy of the agent
+	// plugins run below a copy of the agent
+	if os.Getenv(runAsAgent) != "" || slices.Contains(os.Args, plugin.SupervisorCommand) {
 		os.Exit(command(context.Background(), os.Args[1:], os.Stdout, os.Stderr))
 	}
 	testenv.Parallel(4)
@@ -76,7 +77,10 @@ func startBinary(t testing.TB, exe string, args ...string) *process {
 	if err := p.cmd.Start(); err != nil {
 		t.Fatal(err)
 	}
-	go func() { _ = p.cmd.Wait(); close(p.done) }()
+	go func() {
+		_ = p.cmd.Wait()
+		close(p.done)
+	}()
 	t.Cleanup(func() {
 		p.end(syscall.SIGKILL)
 		if t.Failed() {
@@ -113,25 +117,45 @@ func TestCommandLine(t *testing.T) {
 		code int
 		text string // in what is printed
 	}{
-		"nothing":                   {nil, 64, "A first start"},
-		"help":                      {[]string{"--help"}, 0, "--token-file"},
-		"help of run":               {[]string{"run", "--help"}, 0, "repeat it for more endpoints"},
-		"version":                   {[]string{"--version"}, 0, "muster-agent "},
-		"an unknown command":        {[]string{"walk"}, 64, `unknown command "walk"`},
-		"an unknown flag":           {[]string{"run", "--fast"}, 64, "-fast"},
-		"a stray argument":          {[]string{"run", "now"}, 64, `takes no argument "now"`},
-		"no bus":                    {[]string{"run", "--state", state}, 64, "--bus is missing"},
-		"no token":                  {[]string{"run", "--bus", bus, "--state", state}, 64, "give an enrollment token with --token-file"},
-		"no token file":             {[]string{"run", "--bus", bus, "--state", state, "--token-file", file + "x"}, 1, "no such file"},
-		"a bad token":               {[]string{"run", "--bus", bus, "--state", state, "--token-file", file}, 1, "--token-file " + file},
-		"no root":                   {[]string{"run", "--bus", bus, "--state", state, "--root", file}, 1, "is not a directory and cannot be created"},
+		"nothing":            {nil, 64, "A first start"},
+		"help":               {[]string{"--help"}, 0, "--token-file"},
+		"help of run":        {[]string{"run", "--help"}, 0, "repeat it for more endpoints"},
+		"version":            {[]string{"--version"}, 0, "muster-agent "},
+		"an unknown command": {[]string{"walk"}, 64, `unknown command "walk"`},
+		"an unknown flag":    {[]string{"run", "--fast"}, 64, "-fast"},
+		"a stray argument":   {[]string{"run", "now"}, 64, `takes no argument "now"`},
+		"no bus":             {[]string{"run", "--state", state}, 64, "--bus is missing"},
+		"no token": {
+			[]string{"run", "--bus", bus, "--state", state},
+			64,
+			"give an enrollment token with --token-file",
+		},
+		"no token file": {
+			[]string{"run", "--bus", bus, "--state", state, "--token-file", file + "x"},
+			1,
+			"no such file",
+		},
+		"a bad token": {
+			[]string{"run", "--bus", bus, "--state", state, "--token-file", file},
+			1,
+			"--token-file " + file,
+		},
+		"no root": {
+			[]string{"run", "--bus", bus, "--state", state, "--root", file},
+			1,
+			"is not a directory and cannot be created",
+		},
 		"state is a file":           {[]string{"run", "--bus", bus, "--state", file}, 1, "state directory"},
 		"simulation without a root": {[]string{"run", "--bus", bus, "--simulate"}, 64, "--simulate needs --root"},
 		"a period too short":        {[]string{"run", "--bus", bus, "--check-interval", "1ms"}, 64, "at least 1s"},
-		"status, not enrolled":      {[]string{"status", "--state", state}, 0, "start the agent with --token-file or --discover"},
-		"status as json":            {[]string{"status", "--state", state, "-o", "json"}, 0, `"member": false`},
-		"status in ink":             {[]string{"status", "-o", "ink"}, 64, "use table or json"},
-		"status of a journal":       {[]string{"status", "--state", "/proc/self/nothing"}, 0, "holds no enrolled agent"},
+		"status, not enrolled": {
+			[]string{"status", "--state", state},
+			0,
+			"start the agent with --token-file or --discover",
+		},
+		"status as json":      {[]string{"status", "--state", state, "-o", "json"}, 0, `"member": false`},
+		"status in ink":       {[]string{"status", "-o", "ink"}, 64, "use table or json"},
+		"status of a journal": {[]string{"status", "--state", "/proc/self/nothing"}, 0, "holds no enrolled agent"},
 	} {
 		t.Run(name, func(t *testing.T) {
 			code, stdout, stderr := run(t, c.args...)
@@ -150,7 +174,8 @@ func TestExitStatusWhenRefusedOrInUse(t *testing.T) {
 	args := []string{"run", "--bus", o.URL, "--token-file", o.TokenFile(), "--state", state}
 	p := start(t, args...)
 	<-p.done
-	if code := p.cmd.ProcessState.ExitCode(); code != 1 || !strings.Contains(p.out.String(), "refused: the token was used up on 2026-01-01") {
+	if code := p.cmd.ProcessState.ExitCode(); code != 1 ||
+		!strings.Contains(p.out.String(), "refused: the token was used up on 2026-01-01") {
 		t.Fatalf("status %d", code)
 	}
 	o.RefuseEnrollments("")
@@ -158,14 +183,18 @@ func TestExitStatusWhenRefusedOrInUse(t *testing.T) {
 	o.WaitForAgent()
 	second := start(t, args...)
 	<-second.done
-	if code := second.cmd.ProcessState.ExitCode(); code != 1 || !strings.Contains(second.out.String(), "in use by another agent") {
+	if code := second.cmd.ProcessState.ExitCode(); code != 1 ||
+		!strings.Contains(second.out.String(), "in use by another agent") {
 		t.Errorf("a second agent on the same directory ended with %d: %s", code, second.out)
 	}
 	poll.Until(t, "a heartbeat", func() bool { return len(o.Presence()) > 0 })
 	if code := p.end(syscall.SIGTERM); code != 0 {
 		t.Errorf("SIGTERM ended the agent with %d", code)
 	}
-	poll.Until(t, "the goodbye", func() bool { ps := o.Presence(); return ps[len(ps)-1].Stopping })
+	poll.Until(t, "the goodbye", func() bool {
+		ps := o.Presence()
+		return ps[len(ps)-1].Stopping
+	})
 	code, stdout, _ := run(t, "status", "--state", state)
 	if code != 0 || !strings.Contains(stdout, "Acme") || !strings.Contains(stdout, o.WaitForAgent()) {
 		t.Errorf("status: %d %s", code, stdout)
@@ -176,7 +205,8 @@ func TestExitStatusWhenRefusedOrInUse(t *testing.T) {
 			t.Errorf("%s: %v, %v; want mode 0600", name, info, err)
 		}
 	}
-	if strings.Contains(p.out.String(), fmt.Sprintf("%x", o.Token.Seed)) || strings.Contains(p.out.String(), o.Token.String()) {
+	if strings.Contains(p.out.String(), fmt.Sprintf("%x", o.Token.Seed)) ||
+		strings.Contains(p.out.String(), o.Token.String()) {
 		t.Error("the token is in the log")
 	}
 	// The token file is no longer needed.

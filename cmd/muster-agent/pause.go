@@ -54,13 +54,16 @@ func pauseCommand(name string, args []string, stdout, stderr io.Writer) error {
 	if err := agent.Pause(f.state, length, user, reason); err != nil {
 		return needsRoot(err)
 	}
-	_, err = fmt.Fprintf(stdout, "%s\nNo further correction begins. Changes from the orchestrator still run: muster host pause holds them.\n", agent.LocalPause(f.state))
+	_, err = fmt.Fprintf(stdout,
+		"%s\nNo further correction begins. Changes from the orchestrator still run: muster host pause holds them.\n",
+		agent.LocalPause(f.state))
 	return err
 }
 
 func resume(state string, stdout io.Writer) error {
 	if agent.LocalPause(state) == "" {
-		return errors.New("no pause was begun on this machine, or it has expired; one of the orchestrator ends with muster host resume")
+		return errors.New(
+			"no pause was begun on this machine, or it has expired; one of the orchestrator ends with muster host resume")
 	}
 	if err := agent.Resume(state); err != nil {
 		return needsRoot(err)

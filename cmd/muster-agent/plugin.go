@@ -44,14 +44,15 @@ func pluginCommand(ctx context.Context, args []string, stdout, stderr io.Writer)
 	fs.StringVar(&trial.Name, "name", "muster-test", "name of the `RESOURCE` to test with")
 	fs.BoolVar(&trial.Apply, "apply", false, "apply the resource to this machine, then put back what was found")
 	fs.BoolVar(&trial.Facts, "facts", false, "the plugin provides facts (default: by its directory)")
-	fs.Func("set", "an attribute as `KEY=VALUE`, with lists and objects as JSON; may be repeated", func(text string) error {
-		key, value, ok := strings.Cut(text, "=")
-		if !ok {
-			return errors.New("write KEY=VALUE")
-		}
-		trial.Attributes[key] = value
-		return nil
-	})
+	fs.Func("set", "an attribute as `KEY=VALUE`, with lists and objects as JSON; may be repeated",
+		func(text string) error {
+			key, value, ok := strings.Cut(text, "=")
+			if !ok {
+				return errors.New("write KEY=VALUE")
+			}
+			trial.Attributes[key] = value
+			return nil
+		})
 	fs.SetOutput(stderr)
 	fs.Usage = func() {
 		fmt.Fprint(stderr, pluginUsage)
@@ -125,7 +126,9 @@ func listPlugins(ctx context.Context, m *sys.Machine, stdout io.Writer) error {
 }
 
 // withPluginFacts adds the facts of plugins to a machine, and keeps them current until stop is called.
-func (f *runFlags) withPluginFacts(ctx context.Context, base inventory.Machine, log *slog.Logger) (_ inventory.Machine, stop func(), err error) {
+func (f *runFlags) withPluginFacts(
+	ctx context.Context, base inventory.Machine, log *slog.Logger,
+) (_ inventory.Machine, stop func(), err error) {
 	m, err := sys.New(sys.Options{Root: f.root})
 	if err != nil {
 		return nil, nil, err
@@ -137,5 +140,8 @@ func (f *runFlags) withPluginFacts(ctx context.Context, base inventory.Machine, 
 		defer m.Close()
 		facts.Run(ctx)
 	})
-	return facts, func() { cancel(); wg.Wait() }, nil
+	return facts, func() {
+		cancel()
+		wg.Wait()
+	}, nil
 }

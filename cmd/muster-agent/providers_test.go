@@ -18,7 +18,8 @@ func TestProvidersAreShownWithReasons(t *testing.T) {
 		{"inventory facts --service-manager openrc", exitOK, `"provider.services": "openrc"`},
 	} {
 		var out strings.Builder
-		if status := command(t.Context(), strings.Fields(c.args), &out, &out); status != c.status || !strings.Contains(out.String(), c.want) {
+		if status := command(t.Context(), strings.Fields(c.args), &out, &out); status != c.status ||
+			!strings.Contains(out.String(), c.want) {
 			t.Errorf("%s exited with %d, want %d and %q:\n%s", c.args, status, c.status, c.want, out.String())
 		}
 	}

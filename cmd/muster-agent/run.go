@@ -30,8 +30,8 @@ import (
 	"github.com/muster-hq/muster/internal/sdnotify"
 )
 
-// defaultMemory is the soft memory limit unless GOMEMLIMIT is set. An order of 10,000 steps must fit, or it spends its time
-// collecting garbage.
+// defaultMemory is the soft memory limit unless GOMEMLIMIT is set. An order of 10,000 steps must fit, or it spends its
+// time collecting garbage.
 const defaultMemory = 96 << 20
 
 // trialRun is how long a binary on trial keeps running after it has reached the bus, so that an early crash shows.
@@ -63,8 +63,11 @@ type runFlags struct {
 // list is a flag that may be repeated.
 type list []string
 
-func (l *list) String() string     { return strings.Join(*l, " ") }
-func (l *list) Set(v string) error { *l = append(*l, v); return nil }
+func (l *list) String() string { return strings.Join(*l, " ") }
+func (l *list) Set(v string) error {
+	*l = append(*l, v)
+	return nil
+}
 
 // parse parses args, which may contain only flags.
 func parse(fs *flag.FlagSet, args []string, stderr io.Writer) error {
@@ -83,14 +86,20 @@ func parse(fs *flag.FlagSet, args []string, stderr io.Writer) error {
 
 // defineConnection defines the flags that run, status and doctor share.
 func (f *runFlags) defineConnection(fs *flag.FlagSet) {
-	fs.Var(&f.urls, "bus", "`URL` of the bus: amqps://HOST:5671, or amqp:// without TLS; repeat it for more endpoints, which are tried in random order")
-	fs.StringVar(&f.tokenFile, "token-file", "", "`FILE` with the enrollment token; needed until this machine is enrolled (default: token beside the configuration file)")
-	fs.StringVar(&f.discovery.Name, "discover", "", "without a token, ask to join `ORGANIZATION/ENVIRONMENT`, and wait until somebody accepts this machine")
-	fs.StringVar(&f.discovery.Trust, "trust", "", "with --discover: the `FINGERPRINT` that muster environment discovery prints, or first-use to trust the first cluster that responds")
+	fs.Var(&f.urls, "bus", "`URL` of the bus: amqps://HOST:5671, or amqp:// without TLS; repeat it for more endpoints, "+
+		"which are tried in random order")
+	fs.StringVar(&f.tokenFile, "token-file", "", "`FILE` with the enrollment token; "+
+		"needed until this machine is enrolled (default: token beside the configuration file)")
+	fs.StringVar(&f.discovery.Name, "discover", "",
+		"without a token, ask to join `ORGANIZATION/ENVIRONMENT`, and wait until somebody accepts this machine")
+	fs.StringVar(&f.discovery.Trust, "trust", "", "with --discover: the `FINGERPRINT` that muster environment "+
+		"discovery prints, or first-use to trust the first cluster that responds")
 	f.defineState(fs)
-	fs.StringVar(&f.root, "root", "", "`DIR` that the agent is confined to, for demonstrations without root; created if it does not exist")
+	fs.StringVar(&f.root, "root", "",
+		"`DIR` that the agent is confined to, for demonstrations without root; created if it does not exist")
 	fs.StringVar(&f.name, "name", "", "`NAME` of the host to become; default: the machine's host name")
-	fs.StringVar(&f.proxy, "proxy", "", "`URL` of a proxy for the bus, like http://HOST:3128 or socks5://HOST:1080, or none; one with a password belongs in the configuration file (default: HTTPS_PROXY and NO_PROXY)")
+	fs.StringVar(&f.proxy, "proxy", "", "`URL` of a proxy for the bus, like http://HOST:3128 or socks5://HOST:1080, "+
+		"or none; one with a password belongs in the configuration file (default: HTTPS_PROXY and NO_PROXY)")
 }
 
 func (f *runFlags) defineState(fs *flag.FlagSet) {
@@ -98,7 +107,8 @@ func (f *runFlags) defineState(fs *flag.FlagSet) {
 }
 
 func (f *runFlags) defineAllow(fs *flag.FlagSet) {
-	fs.Var(&f.access.Allow, "allow", "let the server do only these `KINDS` of work, separated by commas: changes, files, patch, commands, sessions; inventory is always allowed")
+	fs.Var(&f.access.Allow, "allow", "let the server do only these `KINDS` of work, separated by commas: "+
+		"changes, files, patch, commands, sessions; inventory is always allowed")
 }
 
 // define defines the flags of the run command, which are also the keys of the configuration file.
@@ -107,11 +117,14 @@ func (f *runFlags) define(fs *flag.FlagSet) {
 	f.definePluginDir(fs)
 	f.defineHypervisor(fs)
 	f.defineAllow(fs)
-	fs.Var((*list)(&f.access.Users), "session-users", "run sessions and commands only as this `ACCOUNT`; repeat it for more (default: any)")
+	fs.Var((*list)(&f.access.Users), "session-users",
+		"run sessions and commands only as this `ACCOUNT`; repeat it for more (default: any)")
 	f.manager.define(fs)
 	f.session.define(fs)
-	fs.BoolVar(&f.simulate, "simulate", false, "with --root: write only files and directories, record all other resources, and run no program of an application")
-	fs.DurationVar(&f.interval, "check-interval", agent.DefaultCheckInterval, "how often watched resources are checked besides events")
+	fs.BoolVar(&f.simulate, "simulate", false,
+		"with --root: write only files and directories, record all other resources, and run no program of an application")
+	fs.DurationVar(&f.interval, "check-interval", agent.DefaultCheckInterval,
+		"how often watched resources are checked besides events")
 	fs.DurationVar(&f.step, "step-timeout", agent.DefaultStepTimeout, "how long one step of a change may take")
 	fs.TextVar(&f.level, "log-level", slog.LevelInfo, "debug, info, warn or error")
 }
@@ -161,7 +174,9 @@ func runCommand(ctx context.Context, args []string, stderr io.Writer) error {
 
 func (f *runFlags) check() error {
 	if len(f.urls) == 0 {
-		return usageError("--bus is missing: give the bus's address, for example --bus amqps://muster.example.com:5671, or set bus in " + defaultConfig)
+		return usageError(
+			"--bus is missing: give the bus's address, for example --bus amqps://muster.example.com:5671, or set bus in " +
+				defaultConfig)
 	}
 	// Agents with the same list would otherwise all use the first address.
 	rand.Shuffle(len(f.urls), func(i, j int) { f.urls[i], f.urls[j] = f.urls[j], f.urls[i] })
@@ -215,7 +230,13 @@ func newLog(w io.Writer, level slog.Level) *slog.Logger {
 }
 
 // runAgent enrolls the machine if necessary and runs the agent until ctx ends.
-func runAgent(ctx context.Context, f runFlags, binary *upgrade.Binary, service *sdnotify.Service, log *slog.Logger) error {
+func runAgent(
+	ctx context.Context,
+	f runFlags,
+	binary *upgrade.Binary,
+	service *sdnotify.Service,
+	log *slog.Logger,
+) error {
 	state, err := agent.OpenState(f.state)
 	if err != nil {
 		return err
@@ -253,11 +274,22 @@ func runAgent(ctx context.Context, f runFlags, binary *upgrade.Binary, service *
 	defer stopFacts()
 	id := *state.Identity
 	a, err := agent.Open(agent.Options{
-		Log: log, State: state.Dir, Identity: id, Key: state.Key, Collections: collections,
-		Version: versionText(), CheckInterval: f.interval, StepTimeout: f.step,
-		Access: f.access, Proxy: f.proxy, Binary: binary, Guard: guard, Inventory: machine, Causes: cause.New(logs, causeTimeout),
-		Patcher: patcherOf(logs, collections, filepath.Join(state.Dir, "updates.json")),
-		Streams: f.streams(state, log),
+		Log:           log,
+		State:         state.Dir,
+		Identity:      id,
+		Key:           state.Key,
+		Collections:   collections,
+		Version:       versionText(),
+		CheckInterval: f.interval,
+		StepTimeout:   f.step,
+		Access:        f.access,
+		Proxy:         f.proxy,
+		Binary:        binary,
+		Guard:         guard,
+		Inventory:     machine,
+		Causes:        cause.New(logs, causeTimeout),
+		Patcher:       patcherOf(logs, collections, filepath.Join(state.Dir, "updates.json")),
+		Streams:       f.streams(state, log),
 		Connected: func(up bool) {
 			service.Ready(serviceStatus(up, id))
 			if up && upgrade.OnTrial() {
@@ -265,7 +297,8 @@ func runAgent(ctx context.Context, f runFlags, binary *upgrade.Binary, service *
 				time.AfterFunc(trialRun, stop)
 			}
 		},
-		Refused: f.withToken(state, log, agent.LeaveIfDeleted), Untrusted: f.withToken(state, log, agent.FollowToken),
+		Refused:   f.withToken(state, log, agent.LeaveIfDeleted),
+		Untrusted: f.withToken(state, log, agent.FollowToken),
 	})
 	if err != nil {
 		return err
@@ -283,7 +316,11 @@ func runAgent(ctx context.Context, f runFlags, binary *upgrade.Binary, service *
 }
 
 // withToken returns a function that calls use with the present content of the token file, if that is a token.
-func (f *runFlags) withToken(state *agent.State, log *slog.Logger, use func(context.Context, *agent.State, agent.EnrollOptions) error) func(context.Context) error {
+func (f *runFlags) withToken(
+	state *agent.State,
+	log *slog.Logger,
+	use func(context.Context, *agent.State, agent.EnrollOptions) error,
+) func(context.Context) error {
 	return func(ctx context.Context) error {
 		o, err := f.enrollOptions(log)
 		if err != nil {
@@ -298,7 +335,8 @@ func serviceStatus(connected bool, id agent.Identity) string {
 	if !connected {
 		return "Not connected to the bus; muster-agent doctor says why"
 	}
-	return fmt.Sprintf("Connected; enrolled as host %s in environment %s of organization %s", id.Host, id.Environment, id.Organization)
+	return fmt.Sprintf("Connected; enrolled as host %s in environment %s of organization %s",
+		id.Host, id.Environment, id.Organization)
 }
 
 // serve runs the agent. When ctx ends, it stops the work after the running step, then the connection, so that
@@ -362,7 +400,8 @@ func enroll(ctx context.Context, f runFlags, state *agent.State, service *sdnoti
 	}
 	if id := state.Identity; id != nil {
 		if err == nil && o.Token.OrgID != id.OrgID {
-			log.Warn("a token of another organization is ignored while the bus has the CA that this agent trusts. To move the machine, stop the agent and name a new state directory",
+			log.Warn("a token of another organization is ignored while the bus has the CA that this agent trusts. "+
+				"To move the machine, stop the agent and name a new state directory",
 				"organization", id.Organization, "token", o.Token.Organization)
 		}
 		return nil

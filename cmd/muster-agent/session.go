@@ -25,14 +25,17 @@ type sessionFlags struct {
 }
 
 func (f *sessionFlags) define(fs *flag.FlagSet) {
-	fs.Func("session-keys", "`FILE` with public SSH keys, one on each line; a session needs one of them too (default: it needs none)", func(path string) error {
-		f.keys = path
-		if path == "" { // it would allow sessions without a key
-			return errors.New("give the path of a file")
-		}
-		return nil
-	})
-	fs.Var(&f.forward, "session-forward", "let ssh -L reach this `NETWORK`, like 10.1.0.0/16, besides loopback; repeat it for more")
+	fs.Func("session-keys",
+		"`FILE` with public SSH keys, one on each line; a session needs one of them too (default: it needs none)",
+		func(path string) error {
+			f.keys = path
+			if path == "" { // it would allow sessions without a key
+				return errors.New("give the path of a file")
+			}
+			return nil
+		})
+	fs.Var(&f.forward, "session-forward",
+		"let ssh -L reach this `NETWORK`, like 10.1.0.0/16, besides loopback; repeat it for more")
 }
 
 // networks is a flag that may be repeated.
@@ -56,7 +59,13 @@ func (f *runFlags) sessions(state *agent.State, log *slog.Logger) stream.Handler
 			return &stream.Refusal{Code: wire.RefusedUnsupported, Text: "a simulated machine has no sessions"}
 		}
 	}
-	return (&session.Launcher{Log: log, HostKey: state.SigningKey, KeysFile: f.session.keys, Forward: f.session.forward, Root: f.root}).Start
+	return (&session.Launcher{
+		Log:      log,
+		HostKey:  state.SigningKey,
+		KeysFile: f.session.keys,
+		Forward:  f.session.forward,
+		Root:     f.root,
+	}).Start
 }
 
 // sessionCommand runs the process of a session, or its SFTP server.

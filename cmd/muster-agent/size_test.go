@@ -51,7 +51,8 @@ func TestBinarySize(t *testing.T) {
 		allocated += n
 	}
 	if err != nil || allocated == 0 || allocated > initBudget<<20 {
-		t.Errorf("the packages allocate %d bytes at the start; their budget is %d MB: %v\n%s", allocated, initBudget, err, trace)
+		t.Errorf("the packages allocate %d bytes at the start; their budget is %d MB: %v\n%s",
+			allocated, initBudget, err, trace)
 	}
 }
 
@@ -59,7 +60,8 @@ func TestBinarySize(t *testing.T) {
 func BenchmarkIdleMemory(b *testing.B) {
 	exe, size := releaseBinary(b)
 	o := agenttest.Start(b)
-	p := startBinary(b, exe, "run", "--bus", o.URL, "--token-file", o.TokenFile(), "--state", b.TempDir(), "--root", b.TempDir())
+	p := startBinary(b, exe, "run", "--bus", o.URL, "--token-file", o.TokenFile(),
+		"--state", b.TempDir(), "--root", b.TempDir())
 	var steps []wire.Step
 	for i := range 200 {
 		steps = append(steps, file(b, fmt.Sprintf("/f%d", i), strings.Repeat(fmt.Sprint(i, "\n"), 500)))

@@ -61,7 +61,14 @@ func statusCommand(ctx context.Context, name string, args []string, stdout, stde
 		return err
 	}
 	useServiceProxy(filepath.Join(filepath.Dir(set.Lookup("config").Value.String()), "environment"))
-	s := status{Version: versionText(), Member: id != nil, Running: agent.Running(f.state), Identity: id, Journal: counts, Checks: f.diagnose(ctx, id, *timeout)}
+	s := status{
+		Version:  versionText(),
+		Member:   id != nil,
+		Running:  agent.Running(f.state),
+		Identity: id,
+		Journal:  counts,
+		Checks:   f.diagnose(ctx, id, *timeout),
+	}
 	if trial, err := risky.ReadRecord(f.state); err == nil {
 		s.Risky = trial.String()
 	}
@@ -70,7 +77,9 @@ func statusCommand(ctx context.Context, name string, args []string, stdout, stde
 	}
 	s.Pause = agent.LocalPause(f.state)
 	err = s.print(stdout, name, *form, f.state)
-	if i := slices.IndexFunc(s.Checks, func(c bus.Check) bool { return c.Result == bus.CheckFailed }); i >= 0 && name == "doctor" {
+	if i := slices.IndexFunc(s.Checks, func(c bus.Check) bool {
+		return c.Result == bus.CheckFailed
+	}); i >= 0 && name == "doctor" {
 		return fmt.Errorf("the %s check failed", s.Checks[i].Name)
 	}
 	return err
@@ -107,7 +116,8 @@ func (f *runFlags) diagnose(ctx context.Context, id *agent.Identity, timeout tim
 		o.URLs = id.Bus
 	}
 	if len(o.URLs) == 0 {
-		return invalid(errors.New("the address of the bus is missing"), "Give --bus amqps://HOST:5671, or set bus in "+defaultConfig)
+		return invalid(errors.New("the address of the bus is missing"),
+			"Give --bus amqps://HOST:5671, or set bus in "+defaultConfig)
 	}
 	if id == nil && err != nil && f.tokenFile != "" && !errors.Is(err, fs.ErrNotExist) {
 		return invalid(err, "Write the whole token of muster enroll-token create --token-only to this file.")
@@ -118,10 +128,18 @@ func (f *runFlags) diagnose(ctx context.Context, id *agent.Identity, timeout tim
 			return invalid(err, "Correct the flags, or "+defaultConfig)
 		}
 		if !trusted {
-			return invalid(errors.New("no cluster has responded to this agent yet"), "The agent's log says why. For a test of each stage, give --trust a fingerprint.")
+			return invalid(errors.New("no cluster has responded to this agent yet"),
+				"The agent's log says why. For a test of each stage, give --trust a fingerprint.")
 		}
 	}
-	checks, err := agent.Diagnose(ctx, agent.DiagnoseOptions{EnrollOptions: o, State: f.state, Root: f.root, Identity: id, Timeout: timeout, Now: time.Now})
+	checks, err := agent.Diagnose(ctx, agent.DiagnoseOptions{
+		EnrollOptions: o,
+		State:         f.state,
+		Root:          f.root,
+		Identity:      id,
+		Timeout:       timeout,
+		Now:           time.Now,
+	})
 	if err != nil {
 		return invalid(err, "Correct the flags, or "+defaultConfig)
 	}
@@ -152,7 +170,8 @@ func (s status) printAgent(stdout io.Writer, dir string) error {
 		return err
 	}
 	if !s.Member {
-		_, err := fmt.Fprintf(stdout, "%s holds no enrolled agent: start the agent with --token-file or --discover. If it runs with flags, give them here too.\n\n", dir)
+		_, err := fmt.Fprintf(stdout, "%s holds no enrolled agent: start the agent with --token-file or --discover. "+
+			"If it runs with flags, give them here too.\n\n", dir)
 		return err
 	}
 	w := tabwriter.NewWriter(stdout, 0, 0, 2, ' ', 0)

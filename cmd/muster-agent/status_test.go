@@ -24,7 +24,8 @@ func TestDoctorBeforeEnrollmentChangesNothing(t *testing.T) {
 		{"bus: " + o.URL, "", exitFailed, "needs a token"},
 		{"token-file: /dev/null\nbus: " + o.URL, "", exitFailed, "Write the whole token"},
 		{ready + "\nproxy: http://u:s3cret@127.0.0.1:1", "", exitFailed, "the proxy runs"},
-		{"bus: amqps://224.0.0.1", "HTTPS_PROXY=\"http://u:s3cret@127.0.0.1:1\"\nNO_PROXY=other", exitFailed, "the proxy runs"},
+		{"bus: amqps://224.0.0.1", "HTTPS_PROXY=\"http://u:s3cret@127.0.0.1:1\"\nNO_PROXY=other",
+			exitFailed, "the proxy runs"},
 		{"bus: amqps://224.0.0.1", "HTTPS_PROXY=http://127.0.0.1:1\nNO_PROXY=224.0.0.1", exitFailed, "the bus 224.0.0.1"},
 	} {
 		config := writeConfig(t, c.config)

@@ -11,9 +11,13 @@ import (
 
 // streams returns the handler of each purpose of streams.
 func (f *runFlags) streams(state *agent.State, log *slog.Logger) map[wire.Purpose]stream.Handler {
-	return map[wire.Purpose]stream.Handler{wire.PurposeLibvirt: f.hypervisor.Serve, wire.PurposeSSH: f.sessions(state, log)}
+	return map[wire.Purpose]stream.Handler{
+		wire.PurposeLibvirt: f.hypervisor.Serve,
+		wire.PurposeSSH:     f.sessions(state, log),
+	}
 }
 
 func (f *runFlags) defineHypervisor(fs *flag.FlagSet) {
-	fs.Var(&f.hypervisor, "hypervisor", "`URI` of this machine's libvirt, like qemu:///system: the server gets a platform for it, and uses it without an inbound port; this is root access (default: none)")
+	fs.Var(&f.hypervisor, "hypervisor", "`URI` of this machine's libvirt, like qemu:///system: "+
+		"the server gets a platform for it, and uses it without an inbound port; this is root access (default: none)")
 }

@@ -45,7 +45,8 @@ func TestHostWithoutAgentIsReadyAndRefusesWhatNeedsOne(t *testing.T) {
 	try(true, "machine show win1 -", "RUNNING", "None")
 
 	for _, line := range []string{
-		"host install win1 web", "host reapply win1", "drift reapply win1", "machine upgrade-agent win1", "machine token win1",
+		"host install win1 web", "host reapply win1", "drift reapply win1",
+		"machine upgrade-agent win1", "machine token win1",
 		"machine fetch win1 /etc/motd", "machine image win1 gold",
 	} {
 		try(false, line+" -", none)
@@ -75,7 +76,8 @@ func TestHostWithoutAgentIsReadyAndRefusesWhatNeedsOne(t *testing.T) {
 	try(true, "setting set provision.agent none --distribution linux")
 	try(false, "machine provision web1 -", none, "uninstall it")
 	try(false, "host clone web1 -", none)
-	try(true, "organization export "+info.Organization+" --file "+dir+"/all.muster --passphrase-file "+write("pass", "a long passphrase"))
+	try(true, "organization export "+info.Organization+" --file "+dir+
+		"/all.muster --passphrase-file "+write("pass", "a long passphrase"))
 	try(false, "organization import "+dir+"/all.muster --name copy --passphrase-file "+dir+"/pass", none)
 
 	try(true, "distribution create bare --setting image=any --setting provision.agent=none")

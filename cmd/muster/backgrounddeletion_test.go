@@ -62,7 +62,8 @@ func rowsAbout(t *testing.T, v *state.View, text string) (rows map[string]int, h
 			hosts++
 		}
 		// The record of a request contains the organization's ID, and is kept for a day. Its usage is kept, too.
-		if !strings.HasPrefix(r.Table, "_") && r.Table != "request" && r.Table != "usage" && strings.Contains(fmt.Sprint(r.Key, r.Ranges, string(r.Value)), text) {
+		if !strings.HasPrefix(r.Table, "_") && r.Table != "request" && r.Table != "usage" &&
+			strings.Contains(fmt.Sprint(r.Key, r.Ranges, string(r.Value)), text) {
 			rows[r.Table]++
 		}
 		return nil
@@ -73,8 +74,9 @@ func rowsAbout(t *testing.T, v *state.View, text string) (rows map[string]int, h
 	return rows, hosts
 }
 
-// The leader hands over in the middle of a large deletion, and the next one is killed there. Each new leader continues the deletion. The client's
-// request, sent to a follower, is answered once, and a new organization with the same name is kept.
+// The leader hands over in the middle of a large deletion, and the next one is killed there. Each new leader continues
+// the deletion. The client's request, sent to a follower, is answered once, and a new organization with the same name
+// is kept.
 func TestLargeDeletionContinuesAfterLeaderChange(t *testing.T) {
 	t.Parallel()
 	s := &stalls{stalled: make(chan uint64, 2)}
@@ -82,14 +84,17 @@ func TestLargeDeletionContinuesAfterLeaderChange(t *testing.T) {
 	var r *apiCluster
 	ready := make(chan struct{})
 	duties := func(i int, c *cluster.Config) {
-		c.Duties = []cluster.NamedDuty{{Name: "deletions", Run: func(ctx context.Context, lead *cluster.Lead) error {
-			select {
-			case <-ready:
-			case <-ctx.Done():
-				return nil
-			}
-			return orchestrate.NewDeleter(&stallingStore{Lead: lead, stalls: s}).Work(ctx, untilDeletions(r.nodes.Node(i)))
-		}}}
+		c.Duties = []cluster.NamedDuty{{
+			Name: "deletions",
+			Run: func(ctx context.Context, lead *cluster.Lead) error {
+				select {
+				case <-ready:
+				case <-ctx.Done():
+					return nil
+				}
+				return orchestrate.NewDeleter(&stallingStore{Lead: lead, stalls: s}).Work(ctx, untilDeletions(r.nodes.Node(i)))
+			},
+		}}
 	}
 	r = newAPICluster(t, 3, clustertest.StableLeader(), clustertest.WithConfig(duties))
 	close(ready)
@@ -107,7 +112,11 @@ func TestLargeDeletionContinuesAfterLeaderChange(t *testing.T) {
 	for _, op := range []client.Op{
 		{Name: "organizations.create", Body: map[string]any{"name": "acme"}},
 		{Name: "environments.create", Params: map[string]string{"org": "acme"}, Body: map[string]any{"name": "Big"}},
-		{Name: "hosts.create", Params: map[string]string{"org": "acme", "env": "Big"}, Body: map[string]any{"name": "h00001"}},
+		{
+			Name:   "hosts.create",
+			Params: map[string]string{"org": "acme", "env": "Big"},
+			Body:   map[string]any{"name": "h00001"},
+		},
 	} {
 		if err := c.Call(ctx, op, nil); err != nil {
 			t.Fatalf("%s while the other is deleted: %v", op.Name, err)
@@ -137,12 +146,17 @@ func TestLargeDeletionContinuesAfterLeaderChange(t *testing.T) {
 	if killed == asked {
 		return
 	}
-	if err := c.Call(ctx, client.Op{Name: "hosts.show", Params: map[string]string{"org": "acme", "env": "Big", "host": "h00001"}}, nil); err != nil {
+	if err := c.Call(ctx,
+		client.Op{
+			Name:   "hosts.show",
+			Params: map[string]string{"org": "acme", "env": "Big", "host": "h00001"},
+		}, nil); err != nil {
 		t.Errorf("the new organization with the same name: %v", err)
 	}
 }
 
-// middle waits until a leader has stalled and checks that it has deleted some of the hosts, but not all. It returns how many are left.
+// middle waits until a leader has stalled and checks that it has deleted some of the hosts, but not all. It returns how
+// many are left.
 func (s *stalls) middle(t *testing.T, r *apiCluster, node int, org string, had int) (left int) {
 	t.Helper()
 	select {

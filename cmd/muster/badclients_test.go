@@ -150,9 +150,12 @@ func (s *badClients) connectToAll(ctx context.Context, n *node, gossip string) {
 	ask := "GET /api/organizations/ HTTP/1.1\r\nHost: x\r\n"
 	for range 2 {
 		s.repeat(ctx, "tcp", n.http, neverReading(ask+"\r\n"))
-		s.repeat(ctx, "tcp", n.http, neverReading("X-Filler: "+strings.Repeat("x", 4096)+"\r\n"))                       // no request line
-		s.repeat(ctx, "tcp", n.http, halfClosed(ask+strings.Repeat("X-Filler: "+strings.Repeat("x", 4000)+"\r\n", 40))) // a header beyond the limit
-		s.repeat(ctx, "tcp", n.http, halfClosed("POST /api/organizations/ HTTP/1.1\r\nHost: x\r\nContent-Length: 99999999999\r\n\r\n{"))
+		// No request line.
+		s.repeat(ctx, "tcp", n.http, neverReading("X-Filler: "+strings.Repeat("x", 4096)+"\r\n"))
+		// A header beyond the limit.
+		s.repeat(ctx, "tcp", n.http, halfClosed(ask+strings.Repeat("X-Filler: "+strings.Repeat("x", 4000)+"\r\n", 40)))
+		s.repeat(ctx, "tcp", n.http,
+			halfClosed("POST /api/organizations/ HTTP/1.1\r\nHost: x\r\nContent-Length: 99999999999\r\n\r\n{"))
 	}
 	for _, addr := range []string{n.cluster, n.bus} {
 		for range 10 {
@@ -165,8 +168,8 @@ func (s *badClients) connectToAll(ctx context.Context, n *node, gossip string) {
 	s.repeat(ctx, "udp", gossip, garbage(""))
 }
 
-// TestUntrustedClientsOnEveryPort opens many connections to every port of the leader which send nothing, little or garbage.
-// Clients and other nodes must not notice, and a node must be able to restart.
+// TestUntrustedClientsOnEveryPort opens many connections to every port of the leader which send nothing, little or
+// garbage. Clients and other nodes must not notice, and a node must be able to restart.
 func TestUntrustedClientsOnEveryPort(t *testing.T) {
 	first := startNode(t, "n1")
 	pw := first.passwordFile()
@@ -216,7 +219,8 @@ func TestUntrustedClientsOnEveryPort(t *testing.T) {
 	if out := nodes[1].do(pw, "organization", "list", "-o", "name"); len(strings.Fields(out)) != 20 {
 		t.Errorf("the organizations are %q", out)
 	}
-	fourth := newNode(t, "n4", "--join", first.cluster, "--token-file", token).start() // joins at a port with many connections
+	// joins at a port with many connections
+	fourth := newNode(t, "n4", "--join", first.cluster, "--token-file", token).start()
 	fourth.waitLogin(pw)
 	after := first.status(pw)
 	poll.Until(t, "a leader and all members", func() bool {

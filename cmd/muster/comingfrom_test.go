@@ -14,7 +14,10 @@ func TestPagesForUsersOfOtherToolsShowWhatMusterDoes(t *testing.T) {
 	t.Parallel()
 	shell := devShell(t)
 	shell("muster apply -f examples && muster host create web1 --platform simulated && muster machine provision web1 --wait")
-	for page, file := range map[string]string{"docs/how-to/from-ansible.md": "fail2ban.yaml", "docs/how-to/from-puppet.md": "forwarding.yaml"} {
+	for page, file := range map[string]string{
+		"docs/how-to/from-ansible.md": "fail2ban.yaml",
+		"docs/how-to/from-puppet.md":  "forwarding.yaml",
+	} {
 		blocks := blocksOf(t, page) // the other tool, the application, the command, its output
 		printed := shell("cat > " + file + " <<'END'\n" + blocks[1].Text + "END\n" + blocks[2].Text)
 		for line := range strings.Lines(blocks[3].Text) {
@@ -30,7 +33,8 @@ func TestFreeMarkerFormsOfJinjaGiveWhatThePageSays(t *testing.T) {
 	const page = "docs/how-to/from-ansible.md"
 	blocks := blocksOf(t, page)
 	settings := textFile(t, "settings.json", blocks[len(blocks)-1].Text)
-	_, table, _ := strings.Cut(mustRead(t, filepath.Join(repository, page)), "| Jinja | FreeMarker | gives |\n|---|---|---|\n")
+	_, table, _ := strings.Cut(mustRead(t, filepath.Join(repository, page)),
+		"| Jinja | FreeMarker | gives |\n|---|---|---|\n")
 	rows := regexp.MustCompile("(?m)^\\| `.*` \\| `(.*)` \\| `(.*)` \\|$").FindAllStringSubmatch(table, -1)
 	if want := strings.Count(table, "|\n"); len(rows) != want || want < 20 {
 		t.Fatalf("%d of %d rows were understood", len(rows), want)

@@ -24,7 +24,8 @@ func TestHelpFitsOneScreenAndNamesAtMost40Commands(t *testing.T) {
 	t.Parallel()
 	out, _, _ := muster(t, "--help")
 	lines := strings.Split(strings.TrimSuffix(out, "\n"), "\n")
-	if len(lines) >= 24 || slices.ContainsFunc(lines, func(line string) bool { return len(line) > 80 }) { // the prompt needs a line
+	// The prompt needs a line.
+	if len(lines) >= 24 || slices.ContainsFunc(lines, func(line string) bool { return len(line) > 80 }) {
 		t.Errorf("the help does not fit 24 lines of 80 columns:\n%s", out)
 	}
 	if again, _, _ := muster(t, "help"); again != out {
@@ -66,20 +67,26 @@ func TestSummariesBeginWithCapitalAndHaveNoPeriod(t *testing.T) {
 // The rule is that of muster help naming-hosts.
 func TestCommandsNameHostsByOneRule(t *testing.T) {
 	t.Parallel()
-	owned := regexp.MustCompile(`^muster (setting|change|group|log|drift mode|rollout retry|rollout output|rollout orchestration|enroll-token|host accept)\b`)
+	owned := regexp.MustCompile(
+		`^muster (setting|change|group|log|drift mode|rollout retry|rollout output|rollout orchestration|enroll-token|host accept)\b`)
 	for _, cmd := range allCommands() {
 		if cmd.HasSubCommands() && cmd.Name() != "audit" {
 			continue
 		}
 		path := cmd.CommandPath()
 		arguments := strings.Fields(strings.NewReplacer("[", "", "]", "").Replace(cmd.Use))[1:]
-		has := func(flag string) bool { f := cmd.Flag(flag); return f != nil && !f.Hidden }
+		has := func(flag string) bool {
+			f := cmd.Flag(flag)
+			return f != nil && !f.Hidden
+		}
 		switch at := slices.Index(arguments, "HOST"); {
 		case at > 0:
 			t.Errorf("%s: HOST is not the first argument", path)
 		case has("host") && (at == 0 || !owned.MatchString(path)):
 			t.Errorf("%s: --host is only for what belongs to a host; take HOST as the first argument", path)
-		case has("node") && path != "muster inventory run", has("hosts") && !strings.HasPrefix(path, "muster host group") && path != "muster setting set": // there, hosts are the value
+		case has("node") && path != "muster inventory run",
+			has("hosts") && !strings.HasPrefix(path, "muster host group") && path != "muster setting set":
+			// there, hosts are the value
 			t.Errorf("%s: take HOST or -q", path)
 		case slices.Contains(arguments, "SELECTOR...") && path != "muster host list" && path != "muster host count":
 			t.Errorf("%s: take the selector with -q", path)
@@ -110,7 +117,8 @@ func TestUnknownCommandSuggestsItsPlace(t *testing.T) {
 		"log events --host web1":       "does not take it",
 		"host role list -E Prod":       "does not take it",
 	} {
-		if out, errs, code := muster(t, strings.Fields(line)...); code != exitUsage || out != "" || !strings.Contains(errs, want) {
+		if out, errs, code := muster(t, strings.Fields(line)...); code != exitUsage ||
+			out != "" || !strings.Contains(errs, want) {
 			t.Errorf("muster %s: status %d, %q; want %q", line, code, out+errs, want)
 		}
 	}

@@ -12,20 +12,24 @@ func TestCommandLineOfServerAndDev(t *testing.T) {
 		code int
 		want string
 	}{
-		"help":              {[]string{"--help"}, 0, "muster dev"},
-		"nothing":           {nil, 0, "muster server --help"},
-		"version":           {[]string{"--version"}, 0, "muster dev\n"},
-		"unknown":           {[]string{"serve"}, exitUsage, `unknown command "serve"`},
-		"server help":       {[]string{"server", "--help"}, 0, "--bootstrap-expect 3 --join"},
-		"server argument":   {[]string{"server", "now"}, exitUsage, "now"},
-		"server flag":       {[]string{"server", "--fast"}, exitUsage, "--fast"},
-		"server level":      {[]string{"server", "--name", "n1", "--log-level", "loud"}, exitUsage, `--log-level "loud"`},
-		"server config":     {[]string{"server", "--config", data + "/absent"}, exitUsage, "absent"},
-		"dev help":          {[]string{"dev", "--help"}, 0, "dev.json"},
-		"dev nodes":         {[]string{"dev", "--nodes", "2", "--data", data}, exitUsage, "give 1 or 3"},
-		"dev address":       {[]string{"dev", "--http", "8000", "--data", data}, exitUsage, "127.0.0.1:8000"},
-		"dev level":         {[]string{"dev", "--log-level", "loud", "--data", data}, exitUsage, "debug, info"},
-		"join needs a file": {[]string{"cluster", "join", "a:1", "--user", "u", "--password-file", textFile(t, "pw", "x")}, exitUsage, "--token-file"},
+		"help":            {[]string{"--help"}, 0, "muster dev"},
+		"nothing":         {nil, 0, "muster server --help"},
+		"version":         {[]string{"--version"}, 0, "muster dev\n"},
+		"unknown":         {[]string{"serve"}, exitUsage, `unknown command "serve"`},
+		"server help":     {[]string{"server", "--help"}, 0, "--bootstrap-expect 3 --join"},
+		"server argument": {[]string{"server", "now"}, exitUsage, "now"},
+		"server flag":     {[]string{"server", "--fast"}, exitUsage, "--fast"},
+		"server level":    {[]string{"server", "--name", "n1", "--log-level", "loud"}, exitUsage, `--log-level "loud"`},
+		"server config":   {[]string{"server", "--config", data + "/absent"}, exitUsage, "absent"},
+		"dev help":        {[]string{"dev", "--help"}, 0, "dev.json"},
+		"dev nodes":       {[]string{"dev", "--nodes", "2", "--data", data}, exitUsage, "give 1 or 3"},
+		"dev address":     {[]string{"dev", "--http", "8000", "--data", data}, exitUsage, "127.0.0.1:8000"},
+		"dev level":       {[]string{"dev", "--log-level", "loud", "--data", data}, exitUsage, "debug, info"},
+		"join needs a file": {
+			[]string{"cluster", "join", "a:1", "--user", "u", "--password-file", textFile(t, "pw", "x")},
+			exitUsage,
+			"--token-file",
+		},
 	} {
 		t.Run(name, func(t *testing.T) {
 			out, errs, code := muster(t, c.args...)

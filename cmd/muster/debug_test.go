@@ -34,26 +34,29 @@ func digests(t *testing.T, dir string) map[string][32]byte {
 	return out
 }
 
-// The directory of a stopped node is inspected. The output contains rows without secrets, the directory is not changed, and a
-// damaged entry does not end the output.
+// The directory of a stopped node is inspected. The output contains rows without secrets, the directory is not changed,
+// and a damaged entry does not end the output.
 func TestDebug(t *testing.T) {
 	t.Parallel()
 	n := startNode(t, "n1", "--raft-store", storage.Bolt) // testDebugDamaged can write a damaged entry there
 	pw := n.passwordFile()
 	n.do(pw, "organization", "create", "acme")
 	n.do(pw, "cluster", "token")
-	if _, errs, code := muster(t, "cluster", "debug", "state", n.data); code == exitDone || !strings.Contains(errs, "a server runs") {
+	if _, errs, code := muster(t, "cluster", "debug", "state", n.data); code == exitDone ||
+		!strings.Contains(errs, "a server runs") {
 		t.Errorf("of a running node: status %d, %s", code, errs)
 	}
 	n.stop()
 	before := digests(t, n.data)
 	out, errs, code := muster(t, "cluster", "debug", "log", n.data)
-	if code != exitDone || !strings.Contains(out, "open term") || !strings.Contains(out, "create organization") || !strings.Contains(out, "configuration") {
+	if code != exitDone || !strings.Contains(out, "open term") || !strings.Contains(out, "create organization") ||
+		!strings.Contains(out, "configuration") {
 		t.Errorf("log: status %d, %s%s", code, errs, out)
 	}
 	out, errs, code = muster(t, "cluster", "debug", "log", n.data, "--from", "2", "--to", "3", "-o", "json")
 	var lines []cluster.LogLine
-	if err := json.Unmarshal([]byte(out), &lines); code != exitDone || err != nil || len(lines) != 2 || lines[0].Index != 2 {
+	if err := json.Unmarshal([]byte(out), &lines); code != exitDone ||
+		err != nil || len(lines) != 2 || lines[0].Index != 2 {
 		t.Errorf("a part of the log: status %d, %v, %s%s", code, err, errs, out)
 	}
 	out, errs, code = muster(t, "cluster", "debug", "log", n.data, "--from", "100000", "-o", "json")
@@ -71,17 +74,24 @@ func TestDebug(t *testing.T) {
 	if code != exitDone || !strings.Contains(out, "acme") {
 		t.Errorf("a table: status %d, %s", code, out)
 	}
-	for table, shown := range map[string]string{"gossipring": `"for": "_cluster"`, "busauthority": `"for": "_site"`, "jointoken": "(secret)"} {
+	for table, shown := range map[string]string{
+		"gossipring":   `"for": "_cluster"`,
+		"busauthority": `"for": "_site"`,
+		"jointoken":    "(secret)",
+	} {
 		out, _, code = muster(t, "cluster", "debug", "state", n.data, table, "-o", "json")
-		if code != exitDone || !strings.Contains(out, shown) || strings.Contains(out, "digest") || strings.Contains(out, "BEGIN") {
+		if code != exitDone || !strings.Contains(out, shown) ||
+			strings.Contains(out, "digest") || strings.Contains(out, "BEGIN") {
 			t.Errorf("%s: status %d, %s", table, code, out)
 		}
 	}
 	out, _, code = muster(t, "cluster", "debug", "state", n.data, "user", "-o", "json")
-	if code != exitDone || !strings.Contains(out, "admin") || strings.Contains(out, "argon2") || !strings.Contains(out, "(secret)") {
+	if code != exitDone || !strings.Contains(out, "admin") || strings.Contains(out, "argon2") ||
+		!strings.Contains(out, "(secret)") {
 		t.Errorf("users: status %d, %s", code, out)
 	}
-	if _, errs, code := muster(t, "cluster", "debug", "state", n.data, "busauthority", "nothing"); code != exitFailed || !strings.Contains(errs, "no row") {
+	if _, errs, code := muster(t, "cluster", "debug", "state", n.data, "busauthority", "nothing"); code != exitFailed ||
+		!strings.Contains(errs, "no row") {
 		t.Errorf("a missing row: status %d, %s", code, errs)
 	}
 	for path, sum := range digests(t, n.data) {
@@ -119,13 +129,16 @@ func testDebugDamaged(t *testing.T, data string) {
 	if err := json.Unmarshal([]byte(out), &lines); code != exitFailed || err != nil || !strings.Contains(errs, "damage") {
 		t.Fatalf("a damaged log: status %d, %v, %s", code, err, errs)
 	}
-	if l := lines[len(lines)-3]; l.Index != last-2 || l.Damage == "" || lines[len(lines)-1].Index != last || lines[len(lines)-1].Damage != "" {
+	if l := lines[len(lines)-3]; l.Index != last-2 || l.Damage == "" ||
+		lines[len(lines)-1].Index != last || lines[len(lines)-1].Damage != "" {
 		t.Errorf("the entry %+v", l)
 	}
-	if _, errs, code := muster(t, "cluster", "debug", "state", data); code != exitFailed || !strings.Contains(errs, "was read up to entry") {
+	if _, errs, code := muster(t, "cluster", "debug", "state", data); code != exitFailed ||
+		!strings.Contains(errs, "was read up to entry") {
 		t.Errorf("the state of a damaged log: status %d, %s", code, errs)
 	}
-	if _, errs, code := muster(t, "cluster", "debug", "state", t.TempDir()); code != exitUsage || !strings.Contains(errs, "not the data directory") {
+	if _, errs, code := muster(t, "cluster", "debug", "state", t.TempDir()); code != exitUsage ||
+		!strings.Contains(errs, "not the data directory") {
 		t.Errorf("of another directory: status %d, %s", code, errs)
 	}
 }

@@ -86,7 +86,8 @@ func TestDevOneNode(t *testing.T) {
 	if got := strings.Join(keys, " "); got != "admin api bus enroll_token_file environment nodes organization web" {
 		t.Errorf("dev.json has the keys %s", got)
 	}
-	if info.API != "http://"+addr+"/api" || len(info.Nodes) != 1 || info.Nodes[0].API != info.API || info.Nodes[0].Name != "n1" {
+	if info.API != "http://"+addr+"/api" || len(info.Nodes) != 1 ||
+		info.Nodes[0].API != info.API || info.Nodes[0].Name != "n1" {
 		t.Errorf("dev.json contains %+v", info)
 	}
 	if !strings.HasPrefix(info.Bus, "amqps://127.0.0.1:") || !answers(strings.TrimPrefix(info.Bus, "amqps://")) {
@@ -143,7 +144,8 @@ func testDevInstructions(t *testing.T, printed string, info devInfo) {
 		t.Fatalf("%d lines to export in\n%s", len(export), printed)
 	}
 	bin := musterProgram(t)
-	out, err := exec.Command("sh", "-c", export[0]+"\n"+bin+" environment list -o name && "+bin+" host list -o json").CombinedOutput()
+	out, err := exec.Command("sh", "-c",
+		export[0]+"\n"+bin+" environment list -o name && "+bin+" host list -o json").CombinedOutput()
 	if err != nil || !strings.Contains(string(out), info.Environment) {
 		t.Errorf("after the export line: %v\n%s", err, out)
 	}

@@ -75,7 +75,10 @@ func plantSecrets(t *testing.T, p *process, pw, marker string) []string {
 	guest, err := client.New(client.Config{URL: p.api()})
 	must(t, err)
 	poll.Until(t, "a registration", func() bool {
-		return guest.Call(t.Context(), client.Op{Name: "account.register", Body: map[string]any{"username": "eve", "password": marker + "-user", "email": "eve@example.org"}}, nil) == nil
+		return guest.Call(t.Context(), client.Op{
+			Name: "account.register",
+			Body: map[string]any{"username": "eve", "password": marker + "-user", "email": "eve@example.org"},
+		}, nil) == nil
 	})
 	var logged []string
 	poll.Until(t, "its token in the log", func() bool {
@@ -94,7 +97,8 @@ func TestBundleAndLogLevelReachAllNodesAndNeedNoLeader(t *testing.T) {
 	t.Parallel()
 	const marker = "tr0ub4dor"
 	all := threeProcesses(t, "--open-registration", "--bus", "amqp://muster:"+marker+"-bus@127.0.0.1:1/",
-		"--backup-url", "http://127.0.0.1:1/backups", "--backup-credentials-file", textFile(t, "s3", s3Credentials(marker+"-s3")))
+		"--backup-url", "http://127.0.0.1:1/backups", "--backup-credentials-file",
+		textFile(t, "s3", s3Credentials(marker+"-s3")))
 	n1 := all[0]
 	pw := all[0].passwordFile()
 	file := filepath.Join(t.TempDir(), "bundle.tar.gz")
@@ -119,8 +123,13 @@ func TestBundleAndLogLevelReachAllNodesAndNeedNoLeader(t *testing.T) {
 		}
 		for _, node := range present {
 			for name, want := range map[string]string{
-				"settings.json": `"name": "` + node, "log.jsonl": `"node":"` + node, "warnings.jsonl": "the log level changes",
-				"metrics.txt": `muster_backup_last_success_timestamp_seconds{target="s3"} 0`, "goroutines.txt": "raft", "heap.pprof": "inuse_space", "cpu.pprof": "nanoseconds",
+				"settings.json":  `"name": "` + node,
+				"log.jsonl":      `"node":"` + node,
+				"warnings.jsonl": "the log level changes",
+				"metrics.txt":    `muster_backup_last_success_timestamp_seconds{target="s3"} 0`,
+				"goroutines.txt": "raft",
+				"heap.pprof":     "inuse_space",
+				"cpu.pprof":      "nanoseconds",
 			} {
 				if !strings.Contains(files[node+"/"+name], want) {
 					t.Errorf("%s/%s lacks %q; the index is %s", node, name, want, files["index.json"])
@@ -130,18 +139,22 @@ func TestBundleAndLogLevelReachAllNodesAndNeedNoLeader(t *testing.T) {
 		var index spec.BundleIndex
 		must(t, json.Unmarshal([]byte(files["index.json"]), &index))
 		for _, n := range index.Nodes {
-			if want := slices.Contains(missing, n.Name); n.Missing != want || strings.Contains(warnings, n.Name+" is missing") != want {
+			if want := slices.Contains(missing, n.Name); n.Missing != want ||
+				strings.Contains(warnings, n.Name+" is missing") != want {
 				t.Errorf("the index has %+v, and the command says %s", n, warnings)
 			}
 		}
-		if len(index.Nodes) != 3 || !strings.Contains(files["n1/log.jsonl"], `"token":"(secret)"`) || !strings.Contains(files["status.json"], `"members"`) {
+		if len(index.Nodes) != 3 || !strings.Contains(files["n1/log.jsonl"], `"token":"(secret)"`) ||
+			!strings.Contains(files["status.json"], `"members"`) {
 			t.Errorf("the index is %+v, the status %s, and the log %s", index, files["status.json"], files["n1/log.jsonl"])
 		}
 	}
 	bundle([]string{"n1", "n2", "n3"}, nil)
 
 	n1.do(pw, "cluster", "log-level", "debug", "--for", "1s")
-	poll.Until(t, "the configured level to return", func() bool { return slices.Equal(n1.levels(pw), []string{"info", "info", "info"}) })
+	poll.Until(t, "the configured level to return", func() bool {
+		return slices.Equal(n1.levels(pw), []string{"info", "info", "info"})
+	})
 
 	_ = all[1].end(syscall.SIGKILL)
 	_ = all[2].end(syscall.SIGKILL)
@@ -151,7 +164,8 @@ func TestBundleAndLogLevelReachAllNodesAndNeedNoLeader(t *testing.T) {
 	})
 	level := begin(t, n1.as(pw, "cluster", "log-level", "debug")...)
 	bundle([]string{"n1"}, []string{"n2", "n3"})
-	if code := level.wait(); code != exitTasksFailed || !strings.Contains(level.stderr.String(), "no response from n2, n3") {
+	if code := level.wait(); code != exitTasksFailed ||
+		!strings.Contains(level.stderr.String(), "no response from n2, n3") {
 		t.Errorf("log-level: status %d, %s", code, level.stderr.String())
 	}
 	if levels := n1.levels(pw); !slices.Equal(levels, []string{"debug", "", ""}) {
@@ -175,7 +189,8 @@ func (p *process) bundleAfterRestart() {
 	must(p.t, p.cmd.Process.Signal(syscall.SIGUSR1))
 	poll.Until(p.t, "the bundle", func() bool { return strings.Contains(p.log.String(), "wrote a debug bundle") })
 	files := readBundle(p.t, filepath.Join(p.data, "bundle.tar.gz"))
-	if strings.Count(files["index.json"], `"missing": true`) != 2 || !strings.Contains(files["n1/log.jsonl"], "the node is up") {
+	if strings.Count(files["index.json"], `"missing": true`) != 2 ||
+		!strings.Contains(files["n1/log.jsonl"], "the node is up") {
 		p.t.Errorf("the index is %s", files["index.json"])
 	}
 }
@@ -189,9 +204,13 @@ func TestHangupReloadsLevelAndSecretFilesAndKeepsValidOnes(t *testing.T) {
 		return filepath.Join(dir, name)
 	}
 	writeCertificate(t, dir)
-	flags := []string{"--bus-password-file", "--smtp-password-file", "--oidc-client-secret-file", "--backup-credentials-file"}
-	n := newNode(t, "n1", "--config", write("config", "log-level: info\n"), "--bus", "amqp://muster@127.0.0.1:1/", "--smtp", "smtp://muster@127.0.0.1:1",
-		"--smtp-from", "muster@example.org", "--oidc-issuer", "http://127.0.0.1:1", "--public-url", "https://muster.example.org/api",
+	flags := []string{
+		"--bus-password-file", "--smtp-password-file", "--oidc-client-secret-file", "--backup-credentials-file",
+	}
+	n := newNode(t, "n1", "--config", write("config", "log-level: info\n"), "--bus",
+		"amqp://muster@127.0.0.1:1/", "--smtp", "smtp://muster@127.0.0.1:1",
+		"--smtp-from", "muster@example.org", "--oidc-issuer", "http://127.0.0.1:1",
+		"--public-url", "https://muster.example.org/api",
 		"--backup-url", "http://127.0.0.1:1/backups", "--http-cert", dir+"/api.crt", "--http-key", dir+"/api.key")
 	i := slices.Index(n.args, "--log-level")
 	n.args = slices.Delete(n.args, i, i+2)
@@ -209,7 +228,9 @@ func TestHangupReloadsLevelAndSecretFilesAndKeepsValidOnes(t *testing.T) {
 	logs := func(patterns ...string) {
 		t.Helper()
 		for _, pattern := range patterns {
-			poll.Until(t, "the log line "+pattern, func() bool { return regexp.MustCompile(pattern).MatchString(p.log.String()) })
+			poll.Until(t, "the log line "+pattern, func() bool {
+				return regexp.MustCompile(pattern).MatchString(p.log.String())
+			})
 		}
 	}
 	hangUp := func(config, secret, line string) {

@@ -14,8 +14,8 @@ import (
 	"github.com/muster-hq/muster/internal/testenv"
 )
 
-// disaster runs the commands of the section "Recover from the loss of all nodes" with real processes. Only directories and addresses
-// are replaced.
+// disaster runs the commands of the section "Recover from the loss of all nodes" with real processes. Only directories
+// and addresses are replaced.
 type disaster struct {
 	t     *testing.T
 	bin   string
@@ -27,7 +27,8 @@ type disaster struct {
 
 func newDisaster(t *testing.T) *disaster {
 	d := &disaster{t: t, bin: testenv.Programs(t), dir: t.TempDir()}
-	_, section, _ := strings.Cut(mustRead(t, filepath.Join(repository, "docs/how-to/cluster.md")), "### Recover from the loss of all nodes\n")
+	_, section, _ := strings.Cut(mustRead(t, filepath.Join(repository, "docs/how-to/cluster.md")),
+		"### Recover from the loss of all nodes\n")
 	section, _, _ = strings.Cut(section, "\n#")
 	parts := strings.Split(strings.ReplaceAll(section, "```sh\n", "```"), "```")
 	if len(parts) != 7 {
@@ -82,7 +83,10 @@ func (d *disaster) spawn(n *node, command string) (kill func()) {
 	log := &output{}
 	cmd.Stderr = log
 	must(d.t, cmd.Start())
-	kill = func() { _ = cmd.Process.Signal(syscall.SIGKILL); _ = cmd.Wait() }
+	kill = func() {
+		_ = cmd.Process.Signal(syscall.SIGKILL)
+		_ = cmd.Wait()
+	}
 	d.t.Cleanup(func() {
 		kill()
 		if d.t.Failed() {
@@ -92,8 +96,8 @@ func (d *disaster) spawn(n *node, command string) (kill func()) {
 	return kill
 }
 
-// startNodes starts the three nodes. It returns the one with the administrator's password, and a function that kills all and
-// deletes their disks.
+// startNodes starts the three nodes. It returns the one with the administrator's password, and a function that kills
+// all and deletes their disks.
 func (d *disaster) startNodes(secret string) (first *node, lose func()) {
 	d.write("secret", secret)
 	var kills []func()
@@ -116,7 +120,8 @@ func (d *disaster) startNodes(secret string) (first *node, lose func()) {
 
 // startAgent starts an agent that knows only one node, and waits until it is enrolled.
 func (d *disaster) startAgent(name string, n *node) (kill func()) {
-	kill = d.spawn(n, fmt.Sprintf("muster-agent run --bus amqps://%s --token-file token --name %s --state %[2]s/state --root %[2]s/root", n.bus, name))
+	kill = d.spawn(n, fmt.Sprintf(
+		"muster-agent run --bus amqps://%s --token-file token --name %s --state %[2]s/state --root %[2]s/root", n.bus, name))
 	poll.Until(d.t, "the enrollment of "+name, func() bool {
 		_, err := os.Stat(filepath.Join(d.dir, name, "state", "identity.json"))
 		return err == nil
@@ -169,7 +174,10 @@ func TestSnapshotAndKeysBringBackDataAndAgentsAfterLossOfAllDisks(t *testing.T) 
 	// The agents get keys that the snapshot lacks, and only the keys are exported again.
 	_, export, _ := strings.Cut(d.backUp, "\n")
 	file := strings.Fields(export)[4]
-	d.run(first, asFormerAdministrator+"muster cluster key rotate; muster organization key rotate acme; muster setting set round rotated\nrm "+file+"\n"+export)
+	d.run(first,
+		asFormerAdministrator+
+			"muster cluster key rotate; muster organization key rotate acme; muster setting set round rotated\nrm "+
+			file+"\n"+export)
 	d.have("s3cret rotated", "web0", "web1", "web2")
 
 	lose()

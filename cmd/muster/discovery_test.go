@@ -12,7 +12,8 @@ import (
 	"github.com/muster-hq/muster/internal/poll"
 )
 
-// The commands go to the node that does not lead. An agent asks when it starts, so it is restarted instead of waited for.
+// The commands go to the node that does not lead. An agent asks when it starts, so it is restarted instead of waited
+// for.
 func TestMachinesWithoutTokenAreAcceptedThroughAnyNode(t *testing.T) {
 	if testing.Short() {
 		t.Skip("-short: starts agents in their own processes")
@@ -31,26 +32,32 @@ func TestMachinesWithoutTokenAreAcceptedThroughAnyNode(t *testing.T) {
 	do("host create db1 -E Prod")
 	var settings spec.Discovery
 	must(t, json.Unmarshal([]byte(do("environment discovery Prod on -o json")), &settings))
-	if line := do("environment discovery Prod"); !strings.Contains(line, "--discover 'acme/Prod' --trust "+settings.Trust) {
+	if line := do("environment discovery Prod"); !strings.Contains(line,
+		"--discover 'acme/Prod' --trust "+settings.Trust) {
 		t.Errorf("the line is %s", line)
 	}
 
 	flags := func(name string) string {
 		trust := map[bool]string{true: agent.TrustFirstUse, false: settings.Trust}[name == "web2"]
-		return fmt.Sprintf("--bus amqps://%s --discover acme/Prod --trust %s --name %s --state %[3]s/state --root %[3]s/root", n.bus, trust, name)
+		return fmt.Sprintf("--bus amqps://%s --discover acme/Prod --trust %s --name %s --state %[3]s/state --root %[3]s/root",
+			n.bus, trust, name)
 	}
 	kills := map[string]func(){}
 	for _, name := range []string{"web1", "web2", "db1", "intruder"} {
 		kills[name] = d.spawn(n, "muster-agent run "+flags(name))
 	}
-	poll.Until(t, "four pending machines", func() bool { return len(strings.Fields(do("host list --pending -o name"))) == 4 })
+	poll.Until(t, "four pending machines", func() bool {
+		return len(strings.Fields(do("host list --pending -o name"))) == 4
+	})
 	code := func(name string) string { return agent.ReadCode(filepath.Join(d.dir, name, "state")) }
-	if out := d.run(n, "muster-agent status "+flags("web2")); !strings.Contains(out, code("web2")) || !strings.Contains(out, "may ask to be accepted") {
+	if out := d.run(n, "muster-agent status "+flags("web2")); !strings.Contains(out, code("web2")) ||
+		!strings.Contains(out, "may ask to be accepted") {
 		t.Errorf("the status of a pending machine is %s", out)
 	}
 	do("host reject " + code("intruder"))
 	do("host accept -q * --yes")
-	if left := do("host list --pending"); !strings.Contains(left, "a host has this name") || strings.Count(strings.TrimSpace(left), "\n") != 1 {
+	if left := do("host list --pending"); !strings.Contains(left, "a host has this name") ||
+		strings.Count(strings.TrimSpace(left), "\n") != 1 {
 		t.Errorf("after a bulk acceptance the list is\n%s", left)
 	}
 	do("host accept " + code("db1") + " --host db1")
@@ -60,5 +67,7 @@ func TestMachinesWithoutTokenAreAcceptedThroughAnyNode(t *testing.T) {
 		kill()
 		d.spawn(n, "muster-agent run "+flags(name))
 	}
-	poll.Until(t, "four connected hosts", func() bool { return len(strings.Fields(do("host list agent:online -o name"))) == 4 })
+	poll.Until(t, "four connected hosts", func() bool {
+		return len(strings.Fields(do("host list agent:online -o name"))) == 4
+	})
 }

@@ -64,7 +64,8 @@ func TestServerStopsWhenDiskIsFull(t *testing.T) {
 		t.Fatalf("adding data to a nearly full disk: %v", err)
 	}
 	var status spec.ClusterStatus
-	if err := c.Call(t.Context(), client.Op{Name: "cluster.show"}, &status); err != nil || status.Healthy || !strings.Contains(fmt.Sprint(status.Warnings), "no room") {
+	if err := c.Call(t.Context(), client.Op{Name: "cluster.show"}, &status); err != nil || status.Healthy ||
+		!strings.Contains(fmt.Sprint(status.Warnings), "no room") {
 		t.Errorf("the status of a cluster that refuses new data is %+v: %v", status, err)
 	}
 	n.do(pw, "organization", "delete", "deleted")
@@ -75,7 +76,8 @@ func TestServerStopsWhenDiskIsFull(t *testing.T) {
 			acked -= 20
 		}
 	}
-	if code := model.CodeOf(err); code != model.Unknown && code != model.Unavailable && code != model.Internal && !client.IsUnreachable(err) {
+	if code := model.CodeOf(err); code != model.Unknown && code != model.Unavailable &&
+		code != model.Internal && !client.IsUnreachable(err) {
 		t.Fatalf("the write to a full disk: %v (%s)", err, code)
 	}
 	if code := n.wait(); code == 0 || !strings.Contains(n.stderr.String(), "make room and start this node again") {

@@ -27,8 +27,8 @@ import (
 // repository is the path of the repository's root.
 var repository = filepath.Join("..", "..")
 
-// Each code block of the documentation is checked by its kind. Those that other tests start are listed here with the test's package;
-// a block of a new kind, or for a new file, needs a check first.
+// Each code block of the documentation is checked by its kind. Those that other tests start are listed here with the
+// test's package; a block of a new kind, or for a new file, needs a check first.
 func TestDocumentationIsChecked(t *testing.T) {
 	root := rootCommand(func(string) string { return "" })
 	commands := 0
@@ -75,8 +75,8 @@ func TestDocumentationIsChecked(t *testing.T) {
 
 const serverFile = "/etc/muster/server.yaml"
 
-// validateDocument validates a site or an application, in YAML or JSON, and may write to dir. One without its name is an excerpt,
-// which for an application is in format 2. A site has the applications that its page has shown before.
+// validateDocument validates a site or an application, in YAML or JSON, and may write to dir. One without its name is
+// an excerpt, which for an application is in format 2. A site has the applications that its page has shown before.
 func validateDocument(dir, text string) error {
 	if err := os.MkdirAll(filepath.Join(dir, "applications"), 0o700); err != nil {
 		return err
@@ -98,7 +98,8 @@ func validateDocument(dir, text string) error {
 	if document["name"] == nil {
 		document["name"] = "example"
 		document["format"] = model.Format2
-	} else if err := os.WriteFile(filepath.Join(dir, "applications", fmt.Sprint(document["name"], ".yaml")), []byte(text), 0o600); err != nil {
+	} else if err := os.WriteFile(filepath.Join(dir, "applications", fmt.Sprint(document["name"], ".yaml")),
+		[]byte(text), 0o600); err != nil {
 		return err
 	}
 	var app model.Application
@@ -111,7 +112,8 @@ func validateDocument(dir, text string) error {
 	return app.Validate()
 }
 
-// musterCommands returns the commands of a shell script that begin with muster, without redirections. It leaves out here documents.
+// musterCommands returns the commands of a shell script that begin with muster, without redirections. It leaves out
+// here documents.
 func musterCommands(script string) (out []string) {
 	script = regexp.MustCompile(`(?s)<<'END'.*?\nEND\n`).ReplaceAllString(script, "\n")
 	script = strings.ReplaceAll(script, "\\\n", "")
@@ -167,7 +169,8 @@ func writeCertificate(t *testing.T, dir string) {
 		t.Fatal(err)
 	}
 	for name, block := range map[string]*pem.Block{
-		"api.crt": {Type: "CERTIFICATE", Bytes: pair.Certificate[0]}, "api.key": {Type: "PRIVATE KEY", Bytes: key},
+		"api.crt": {Type: "CERTIFICATE", Bytes: pair.Certificate[0]},
+		"api.key": {Type: "PRIVATE KEY", Bytes: key},
 	} {
 		if err := os.WriteFile(filepath.Join(dir, name), pem.EncodeToMemory(block), 0o600); err != nil {
 			t.Fatal(err)
@@ -182,7 +185,9 @@ func TestTableOfGroupsMatchesRights(t *testing.T) {
 		t.Fatal(err)
 	}
 	actions := []auth.Action{auth.SeeName, auth.Read, auth.Design, auth.Operate, auth.ReadSecret, auth.Manage}
-	for _, group := range []string{auth.GroupAdmin, auth.GroupUsers, auth.GroupAuditors, auth.GroupArchitects, auth.GroupReadonly, auth.GroupNoAccess} {
+	for _, group := range []string{
+		auth.GroupAdmin, auth.GroupUsers, auth.GroupAuditors, auth.GroupArchitects, auth.GroupReadonly, auth.GroupNoAccess,
+	} {
 		role, _ := auth.GroupRole([]string{group})
 		row := "| `" + group + "` |"
 		for _, a := range actions {

@@ -131,7 +131,12 @@ func (r *apiCluster) balancer() string {
 }
 
 func updateSetting(i int, value int) client.Op {
-	return client.Op{Name: "settings.update", Level: "organization", Params: map[string]string{"org": "acme", "key": fmt.Sprint("k", i)}, Body: map[string]any{"value": value}}
+	return client.Op{
+		Name:   "settings.update",
+		Level:  "organization",
+		Params: map[string]string{"org": "acme", "key": fmt.Sprint("k", i)},
+		Body:   map[string]any{"value": value},
+	}
 }
 
 // The leader is killed while clients write, and they repeat their writes with the same idempotency key. Each write must
@@ -141,7 +146,8 @@ func TestRepeatedWritesAreAppliedOnce(t *testing.T) {
 	r := newAPICluster(t, 3)
 	ctx := t.Context()
 	setup := r.client(0)
-	if err := setup.Call(ctx, client.Op{Name: "organizations.create", Body: map[string]any{"name": "acme"}}, nil); err != nil {
+	if err := setup.Call(ctx, client.Op{Name: "organizations.create", Body: map[string]any{"name": "acme"}},
+		nil); err != nil {
 		t.Fatal(err)
 	}
 	const writers, kills = 4, 2
@@ -149,7 +155,12 @@ func TestRepeatedWritesAreAppliedOnce(t *testing.T) {
 	done := make(chan error, writers)
 	stop := make(chan struct{})
 	for w := range writers {
-		op := client.Op{Name: "settings.create", Level: "organization", Params: map[string]string{"org": "acme"}, Body: map[string]any{"key": fmt.Sprint("k", w), "value": 0}}
+		op := client.Op{
+			Name:   "settings.create",
+			Level:  "organization",
+			Params: map[string]string{"org": "acme"},
+			Body:   map[string]any{"key": fmt.Sprint("k", w), "value": 0},
+		}
 		if err := setup.Call(ctx, op, nil); err != nil {
 			t.Fatal(err)
 		}
@@ -197,7 +208,8 @@ func TestRepeatedWritesAreAppliedOnce(t *testing.T) {
 		s, err := lookup.GetSetting(view, lookup.OwnerOf(org), fmt.Sprint("k", w), lookup.Show{})
 		n := int(wrote[w].Load())
 		if err != nil || s.Version != n+1 || string(s.Value) != strconv.Itoa(n) {
-			t.Errorf("writer %d: %d writes were acknowledged; the setting has version %d and value %s, %v", w, n, s.Version, s.Value, err)
+			t.Errorf("writer %d: %d writes were acknowledged; the setting has version %d and value %s, %v",
+				w, n, s.Version, s.Value, err)
 		}
 	}
 }
@@ -222,7 +234,11 @@ func TestEventsResumeOnAnotherNode(t *testing.T) {
 	var got []spec.Event
 	cursor := list.Cursor
 	for i := range 12 {
-		if err := w.Call(ctx, client.Op{Name: "environments.create", Params: map[string]string{"org": "acme"}, Body: map[string]any{"name": fmt.Sprint("e", i)}}, nil); err != nil {
+		if err := w.Call(ctx, client.Op{
+			Name:   "environments.create",
+			Params: map[string]string{"org": "acme"},
+			Body:   map[string]any{"name": fmt.Sprint("e", i)},
+		}, nil); err != nil {
 			t.Fatal(err)
 		}
 		if i == 6 {

@@ -24,7 +24,8 @@ func goldenWhole() []golden {
 	return append(goldenWorld(), once([][2]string{
 		{`environments|settings|add|acme|Dev|-j|{"key": "port", "value": "81"}`, " Value: 81\n"},
 		{`organizations|settings|add|acme|-j|{"key": "big", "value": 9007199254740993}`, " Value: 9007199254740993\n"},
-		{`applications|rpm-module|add|acme|web|-j|{"name": "nodejs", "stream": "20", "profile": "common", "enabled": true}`, "nodejs"},
+		{`applications|rpm-module|add|acme|web|-j|{"name": "nodejs", "stream": "20", "profile": "common", "enabled": true}`,
+			"nodejs"},
 		{`applications|gits|add|acme|web|-j|{"name": "site", "endpoint": "https://example.org/x.git", "branch": "main", "authenticationMethod": "HTTPS"}`, "site"},
 		{`hosts|add|acme|Dev|-j|{"name": "web 1", "platform": "cloud", "distribution": "os", "applications": ["web"], "settings": [{"key": "own", "value": {"a": [1]}}]}`, " State: DEFINED\n"},
 		{`applications|add|acme|-j|` + goldenFormat2, "adapting"},
@@ -80,7 +81,8 @@ func TestPublishedClientFolders(t *testing.T) {
 	sameFolders(t, theirs, filepath.Join(c.home, "again"))
 	// Theirs into the server by ours: as a copy, and over what was changed since.
 	n.do(password, "import", theirs, "-O", "copy")
-	if out, _, _ := muster(t, n.as(password, "diff", theirs, "-O", "copy")...); strings.Join(strings.Fields(out), " ") != "~ job night enabled: false -> true" {
+	if out, _, _ := muster(t, n.as(password, "diff", theirs, "-O", "copy")...); strings.Join(strings.Fields(out),
+		" ") != "~ job night enabled: false -> true" {
 		t.Errorf("the copy must differ only by its paused job: %s", out)
 	}
 	c.play(once([][2]string{
@@ -106,7 +108,8 @@ func ownFields() []string {
 	return []string{"uuid", "version", "access", "nextRun", "lastRun", "state", "sync"}
 }
 
-// sameFolders checks that all files of one folder exist in another with the same content. The other may have more files.
+// sameFolders checks that all files of one folder exist in another with the same content. The other may have more
+// files.
 func sameFolders(t *testing.T, of, in string) {
 	t.Helper()
 	files := 0

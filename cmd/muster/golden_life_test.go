@@ -21,7 +21,8 @@ func goldenLife() []golden {
 		{`hosts|platform|add|acme|Dev|h 1|-j|{"platform": "P (3)"}`, "P (3)"},
 		{`hosts|platform|delete|acme|Dev|h 1|--force`, ""},
 		{`hosts|show|acme|Dev|h 1`, "Platform: None\n"},
-		{`hosts|platform|add|acme|Dev|h 1|-j|{"platform": "cloud", "settings": [{"key": "size", "value": "big"}]}`, "Platform: cloud"},
+		{`hosts|platform|add|acme|Dev|h 1|-j|{"platform": "cloud", "settings": [{"key": "size", "value": "big"}]}`,
+			"Platform: cloud"},
 		{`hosts|platform|show|acme|Dev|h 1`, "Key: size"},
 		{`hosts|distribution|add|acme|Dev|h 1|-j|{"distribution": "os2"}`, "Distribution: os2"},
 		{`hosts|distribution|delete|acme|Dev|h 1|--force`, ""},
@@ -43,7 +44,10 @@ func goldenLife() []golden {
 	}...)
 	return append(out,
 		until(`hosts|show|`+h, " State: READY\n"),
-		golden{line: `hosts|instance|show|` + h, want: " State: RUNNING\n Agent state: Up\n Hostname: web1\n Locked: False\n"},
+		golden{
+			line: `hosts|instance|show|` + h,
+			want: " State: RUNNING\n Agent state: Up\n Hostname: web1\n Locked: False\n",
+		},
 		golden{line: `hosts|instance|properties|` + h, want: " Key: ip.eth0\n"},
 		golden{line: `hosts|vnc|` + h, want: "viewer of "},
 		golden{line: `hosts|provision|` + h, want: "has an instance already"},
@@ -69,7 +73,11 @@ func goldenApplications() []golden {
 		{line: `hosts|applications|render-file|` + w + `|site.conf`, want: "listen 80 of web1;\n"},
 		{line: `hosts|applications|link|` + w + `|site.conf`, want: "/api/links/"},
 		{line: `hosts|applications|actions|impact|` + w + `|port`, want: ""},
-		{line: `hosts|applications|update|` + w + `|-j|{"application": "web", "services": [{"name": "nginx", "enabled": true}]}`, want: " Application: web\n"},
+		{
+			line: `hosts|applications|update|` + w +
+				`|-j|{"application": "web", "services": [{"name": "nginx", "enabled": true}]}`,
+			want: " Application: web\n",
+		},
 		settled,
 		{line: `environments|settings|add|acme|Dev|-j|{"key": "port", "value": "81"}`, want: " Value: 81\n"},
 		settled,
@@ -83,20 +91,29 @@ func goldenApplications() []golden {
 	}
 	n := 3
 	for _, a := range [][2]string{
-		{`run|` + w + `|reload|--wait`, "Update file site.conf"}, {`update-file|` + w + `|site.conf`, "site.conf"}, {`restart-service|` + w + `|nginx`, "nginx"},
-		{`update-service|` + w + `|nginx`, "nginx"}, {`disable-service|` + w + `|nginx`, "nginx"}, {`enable-service|` + w + `|nginx`, "nginx"},
+		{`run|` + w + `|reload|--wait`, "Update file site.conf"}, {`update-file|` + w + `|site.conf`, "site.conf"},
+		{`restart-service|` + w + `|nginx`, "nginx"},
+		{`update-service|` + w + `|nginx`, "nginx"}, {`disable-service|` + w + `|nginx`, "nginx"},
+		{`enable-service|` + w + `|nginx`, "nginx"},
 		{`install-package|` + w + `|nginx`, "nginx"}, {`update-package|` + w + `|nginx`, "nginx"},
 	} {
 		out = append(out, golden{line: `hosts|applications|actions|` + a[0]}, settled,
-			golden{line: `hosts|changes|show|` + h + `|` + strconv.Itoa(n), want: a[1]}, golden{line: `hosts|changes|show|` + h + `|` + strconv.Itoa(n), want: " Status: OK\n"})
+			golden{line: `hosts|changes|show|` + h + `|` + strconv.Itoa(n), want: a[1]}, golden{
+				line: `hosts|changes|show|` + h + `|` + strconv.Itoa(n),
+				want: " Status: OK\n",
+			})
 		n++
 	}
 	return append(out,
-		golden{line: `hosts|instance|show_file|` + h + `|/etc/nginx/site.conf`, want: `b'listen 80 of web1;\n'`}, // as Python prints bytes
+		// As Python prints bytes.
+		golden{line: `hosts|instance|show_file|` + h + `|/etc/nginx/site.conf`, want: `b'listen 80 of web1;\n'`},
 		golden{line: `hosts|instance|show_file|` + h + `|/etc/none`, want: "open /etc/none: no such file or directory"},
 		golden{line: `hosts|instance|get_status|` + h + `|hosts|hostname`, want: "web1"},
 		golden{line: `hosts|instance|get_status|` + h + `|services|nginx`, want: "('running', True)"},
-		golden{line: `hosts|applications|actions|run|` + w + `|nope`, want: `Error (404): [application "web" has no handler "nope"]`},
+		golden{
+			line: `hosts|applications|actions|run|` + w + `|nope`,
+			want: `Error (404): [application "web" has no handler "nope"]`,
+		},
 		until(`hosts|show|`+h, " State: READY\n"),
 	)
 }
@@ -196,11 +213,17 @@ func goldenPower() []golden {
 		{line: `hosts|instance|forget|` + h, want: "locked"},
 		{line: `hosts|instance|unlock|` + h + `|--force`, want: ""},
 		{line: `hosts|instance|unlock|` + h + `|--force`, want: "instance not locked"},
-		{line: `hosts|instance|create_image|` + h + `|-j|{"name": "gold", "createDistribution": true, "settings": []}`, want: ""},
+		{
+			line: `hosts|instance|create_image|` + h + `|-j|{"name": "gold", "createDistribution": true, "settings": []}`,
+			want: "",
+		},
 		until(`platforms|images|acme|cloud`, "gold"),
 		until(`distributions|list|acme`, "gold\n"),
 		// a machine that is detached, and attached again with its properties
-		{line: `hosts|add|acme|Dev|-j|{"name": "web2", "platform": "cloud", "distribution": "os", "applications": ["web"]}`, want: " State: DEFINED\n"},
+		{
+			line: `hosts|add|acme|Dev|-j|{"name": "web2", "platform": "cloud", "distribution": "os", "applications": ["web"]}`,
+			want: " State: DEFINED\n",
+		},
 		{line: `hosts|provision|acme|Dev|web2`, want: ""},
 		until(`hosts|show|acme|Dev|web2`, " State: READY\n"),
 		{line: `hosts|changes|list-all|acme|Dev|web2`, want: "Install application web\n"},
@@ -219,15 +242,25 @@ func goldenPower() []golden {
 func goldenJobs() []golden {
 	input := `organizations/acme/environments/Dev/hosts/web1`
 	return []golden{
-		{line: `organizations|jobs|add|acme|-j|{"name": "night", "enabled": "true", "cron": "0 22 * * *", "action": "STOP_HOST", "input": "` + input +
-			`", "operation": {"desciption": "NONE", "operation": "NONE"}}`, want: " action: STOP_HOST\n"},
+		{
+			line: `organizations|jobs|add|acme|-j|{"name": "night", "enabled": "true", "cron": "0 22 * * *", "action": "STOP_HOST", "input": "` + input +
+				`", "operation": {"desciption": "NONE", "operation": "NONE"}}`,
+			want: " action: STOP_HOST\n",
+		},
 		{line: `organizations|jobs|list|acme`, want: "night\n"},
-		{line: `organizations|jobs|update|acme|night|-j|{"name": "late", "description": "new", "cron": "0 23 * * *", "action": "STOP_HOST", "input": "` + input + `"}`, want: " Description: new\n"},
+		{
+			line: `organizations|jobs|update|acme|night|-j|{"name": "late", "description": "new", "cron": "0 23 * * *", "action": "STOP_HOST", "input": "` + input + `"}`,
+			want: " Description: new\n",
+		},
 		{line: `organizations|jobs|show|acme|late`, want: "cron: 0 23 * * *\n"},
 		{line: `organizations|jobs|show|acme|night`, want: "Entity not found"},
 		{line: `organizations|jobs|run|acme|late|--wait|--force`, want: ""},
 		until(`hosts|instance|show|`+goldenHost, " State: STOPPED\n"),
-		{line: `organizations|jobs|add|acme|-j|{"name": "morning", "cron": "0 6 * * *", "action": "START_HOST", "input": "` + input + `"}`, want: " action: START_HOST\n"},
+		{
+			line: `organizations|jobs|add|acme|-j|{"name": "morning", "cron": "0 6 * * *", "action": "START_HOST", "input": "` +
+				input + `"}`,
+			want: " action: START_HOST\n",
+		},
 		{line: `organizations|jobs|run|acme|morning|--force`, want: ""},
 		until(`hosts|instance|show|`+goldenHost, " State: RUNNING\n Agent state: Up\n"),
 		{line: `organizations|jobs|delete|acme|morning|--force`, want: ""},
@@ -239,7 +272,8 @@ func goldenJobs() []golden {
 // goldenFolders returns commands that import, export and synchronize folders.
 func goldenFolders() []golden {
 	out := once([][2]string{
-		{`hosts|add|acme|E 2|-j|{"name": "h 2", "platform": "cloud", "distribution": "os", "applications": ["web"]}`, " State: DEFINED\n"},
+		{`hosts|add|acme|E 2|-j|{"name": "h 2", "platform": "cloud", "distribution": "os", "applications": ["web"]}`,
+			" State: DEFINED\n"},
 		{`environments|settings|add|acme|E 2|-j|{"key": "port", "value": "83"}`, " Value: 83\n"},
 		{`organizations|export|acme|all`, "exporting h 2 to all/environments/E 2/hosts/h 2"},
 		{`applications|export|acme|web|web-folder`, "exporting web to web-folder"},
@@ -257,7 +291,8 @@ func goldenFolders() []golden {
 		{`hosts|import|acme|E 2|all/environments/E 2/hosts/h 2|--dry-run`, "* Create application context 'web'"},
 		{`applications|import|acme|all/applications/web|--dry-run`, "There is a conflict for file 'site.conf'"},
 		{`hosts|delete|acme|E 2|h 2|--force`, ""},
-		{`hosts|import|acme|E 2|all/environments/E 2/hosts/h 2|--skip-conflict`, "Executing 'Create application context 'web''"},
+		{`hosts|import|acme|E 2|all/environments/E 2/hosts/h 2|--skip-conflict`,
+			"Executing 'Create application context 'web''"},
 		{`hosts|applications|render-file|acme|E 2|h 2|web|site.conf`, "listen 83 of h 2;\n"},
 		{`environments|delete|acme|E 2|--force`, ""},
 		{`environments|import|acme|all/environments/E 2|--skip-conflict`, "Executing 'Create host 'h 2''"},

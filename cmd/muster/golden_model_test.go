@@ -50,7 +50,8 @@ func goldenTemplated() []golden {
 		{`platforms|add|acme|--default|--test|-j|{"name": "P 2", "driver": {"className": "x"}}`, " Name: P 2\n"},
 		{`platforms|list|acme`, "P 2\ncloud\n"},
 		{`platforms|show|acme|cloud`, "boot [1].ipxe"},
-		{`platforms|update|acme|P 2|-j|{"name": "P (3)", "description": "new", "driver": {"className": "y"}}`, " Name: P (3)\n Description: new\n"},
+		{`platforms|update|acme|P 2|-j|{"name": "P (3)", "description": "new", "driver": {"className": "y"}}`,
+			" Name: P (3)\n Description: new\n"},
 		{`platforms|clone|acme|P (3)|P4`, ""},
 		{`platforms|show|acme|P4`, "Driver class: y"},
 		{`platforms|delete|acme|P4|--force`, ""},
@@ -115,9 +116,12 @@ func goldenSettings() []golden {
 	h := "acme|Dev|web1"
 	var out []golden
 	for _, of := range [][2]string{
-		{"organizations|settings|%|acme", "impact"}, {"environments|settings|%|acme|Dev", "impact"}, {"hosts|settings|%|" + h, ""},
-		{"hosts|applications|settings|%|" + h + "|web", ""}, {"hosts|platform|settings|%|" + h, ""}, {"hosts|distribution|settings|%|" + h, ""},
-		{"platforms|settings|%|acme|cloud", ""}, {"distributions|settings|%|acme|os", ""}, {"organizations|hostgroups|settings|%|acme|group", ""},
+		{"organizations|settings|%|acme", "impact"}, {"environments|settings|%|acme|Dev", "impact"},
+		{"hosts|settings|%|" + h, ""},
+		{"hosts|applications|settings|%|" + h + "|web", ""}, {"hosts|platform|settings|%|" + h, ""},
+		{"hosts|distribution|settings|%|" + h, ""},
+		{"platforms|settings|%|acme|cloud", ""}, {"distributions|settings|%|acme|os", ""},
+		{"organizations|hostgroups|settings|%|acme|group", ""},
 	} {
 		noun, at, _ := strings.Cut(of[0], "%")
 		if strings.Contains(noun, "hostgroups") {
@@ -130,7 +134,8 @@ func goldenSettings() []golden {
 			{noun + `show` + at + `|c l`, " Key: c l\n"},
 			{noun + `update` + at + `|c l|-j|{"key": "c l", "value": "two"}`, " Value: two\n"},
 			{noun + `show` + at + `|c l`, " Value: two\n"},
-			{noun + `change` + at + `|--no-delete|--force|-j|[{"key": "c l", "value": "three"}, {"key": "d", "link": "organizations/acme/settings/x", "value": 4}]`, "- Adding setting d\n"},
+			{noun + `change` + at +
+				`|--no-delete|--force|-j|[{"key": "c l", "value": "three"}, {"key": "d", "link": "organizations/acme/settings/x", "value": 4}]`, "- Adding setting d\n"},
 			{noun + `show` + at + `|c l`, " Value: three\n"},
 			{noun + `show` + at + `|d`, "organizations/acme/settings/x"},
 			{noun + `delete` + at + `|d|--non-handler|--force`, ""},
@@ -161,7 +166,11 @@ func goldenSettings() []golden {
 // goldenOwners returns commands for groups and keys.
 func goldenOwners() []golden {
 	var out []golden
-	for _, of := range []string{"organizations|groups|%|acme", "environments|groups|%|acme|Dev", "hosts|groups|%|acme|Dev|web1"} {
+	for _, of := range []string{
+		"organizations|groups|%|acme",
+		"environments|groups|%|acme|Dev",
+		"hosts|groups|%|acme|Dev|web1",
+	} {
 		noun, at, _ := strings.Cut(of, "%")
 		out = append(out, once([][2]string{
 			{noun + `list` + at, "readonly\n"},
@@ -173,7 +182,8 @@ func goldenOwners() []golden {
 	}
 	return append(out, once([][2]string{
 		{`organizations|application-keys|add|acme|-j|{"name": "k", "method": "TOKEN", "group": "users"}`, " Token: "},
-		{`organizations|application-keys|add|acme|-j|{"name": "k2", "method": "BASIC_AUTH", "group": "readonly"}`, " Name: k2\n"},
+		{`organizations|application-keys|add|acme|-j|{"name": "k2", "method": "BASIC_AUTH", "group": "readonly"}`,
+			" Name: k2\n"},
 		{`organizations|application-keys|list|acme`, "k\nk2\n"},
 		{`organizations|application-keys|show|acme|k`, " Name: k\n"},
 		{`organizations|application-keys|update|acme|k|-j|{"name": "k", "description": "new", "method": "TOKEN", "group": "users"}`, " Name: k\n"},
@@ -224,7 +234,8 @@ func goldenDefinitions() []golden {
 		{`organizations|notification-channels|actions|run|acme|C`, "Error (409): [the value of channel \"C\" has no target"},
 		{`organizations|notification-channels|delete|acme|C|--force`, ""},
 		{`organizations|notification-channels|list|acme`, "No entities to list"},
-		{`applications|rpm-module|add|acme|web|-j|{"name": "nodejs", "stream": "20", "profile": "common", "enabled": true}`, "nodejs"},
+		{`applications|rpm-module|add|acme|web|-j|{"name": "nodejs", "stream": "20", "profile": "common", "enabled": true}`,
+			"nodejs"},
 		{`applications|rpm-module|list|acme|web`, "nodejs\n"},
 		{`applications|rpm-module|update|acme|web|nodejs|-j|{"name": "nodejs", "stream": "22", "profile": "common", "enabled": true}`, "22"},
 		{`applications|rpm-module|show|acme|web|nodejs`, "22"},
@@ -253,7 +264,8 @@ func goldenRuns() []golden {
 		{`organizations|orchestrations-logs|list|acme|O`, ") STOPPED\n"},
 		{`organizations|orchestrations-logs|show|acme|O|1`, "Entity not found"},
 	}...)
-	out = append(out, noChildren("organizations", "pipelines", "add", "acme", "-j", `{"name": "p", "stages": [{"name": "s"}]}`))
+	out = append(out,
+		noChildren("organizations", "pipelines", "add", "acme", "-j", `{"name": "p", "stages": [{"name": "s"}]}`))
 	out = append(out, once([][2]string{
 		{`organizations|pipelines|add|acme|-j|{"name": "p"}`, "is taken already"},
 		{`organizations|pipelines|list|acme`, "p\n"},
@@ -277,7 +289,10 @@ func goldenRuns() []golden {
 		out = append(out, golden{line: "organizations|pipelines|actions|" + verb + "|acme|p|1", want: "Entity not found"})
 	}
 	for _, verb := range []string{"pause", "resume", "cancel", "continue"} {
-		out = append(out, golden{line: "organizations|orchestrations|actions|" + verb + "|acme|O|1", want: "Entity not found"})
+		out = append(out, golden{
+			line: "organizations|orchestrations|actions|" + verb + "|acme|O|1",
+			want: "Entity not found",
+		})
 	}
 	out = append(out, once([][2]string{
 		{steps + `delete|acme|p|s|t|--force`, ""},
@@ -293,7 +308,10 @@ func goldenRuns() []golden {
 
 // goldenNotBuilt returns commands for routes that return 501, and one for an application that the store lacks.
 func goldenNotBuilt() []golden {
-	out := once([][2]string{{`app-store|show|0`, "Entity not found"}, {`dist-store|show|0`, "Unable to retrieve entity"}}...)
+	out := once([][2]string{
+		{`app-store|show|0`, "Entity not found"},
+		{`dist-store|show|0`, "Unable to retrieve entity"},
+	}...)
 	for _, line := range []string{
 		`dist-store|list`, `dist-store|purchase|0|acme`,
 		`applications|publish|acme|web`, `distributions|publish|acme|os`,
@@ -302,7 +320,12 @@ func goldenNotBuilt() []golden {
 		out = append(out, golden{line: line, want: "is not built"})
 	}
 	for _, noun := range [][2]string{{"applications", "web"}, {"distributions", "os"}} {
-		for action, want := range map[string]string{"push": "is not published", "unpublish": "is not published", "update-authorized": "is not published", "pull": "is not purchased"} {
+		for action, want := range map[string]string{
+			"push":              "is not published",
+			"unpublish":         "is not published",
+			"update-authorized": "is not published",
+			"pull":              "is not purchased",
+		} {
 			out = append(out, golden{line: noun[0] + "|" + action + "|acme|" + noun[1], want: want})
 		}
 	}
@@ -318,7 +341,8 @@ func goldenLogs() []golden {
 		{`environments|audit-logs|acme|Dev`, "Dev"},
 		{`environments|agent-logs|acme|Dev`, "Dev/web1: the agent is connected\n"},
 		{`environments|other-logs|acme|Dev`, "Dev/web1: provisioned: the machine runs and its agent has enrolled\n"},
-		{`environments|notification-logs|acme|Dev`, "Dev/web1: applications/web/files/site.conf has drifted: /etc/nginx/site.conf: "},
+		{`environments|notification-logs|acme|Dev`,
+			"Dev/web1: applications/web/files/site.conf has drifted: /etc/nginx/site.conf: "},
 		{`hosts|audit|acme|Dev|web1`, "web1"},
 		{`hosts|agent-logs|acme|Dev|web1`, "Dev/web1: the agent is connected\n"},
 		{`hosts|other-logs|acme|Dev|web1`, "Dev/web1: the agent is connected\n"},

@@ -24,7 +24,8 @@ import (
 	"github.com/muster-hq/muster/internal/poll"
 )
 
-// farmVariable is the environment variable that makes the test binary run `muster server`. It contains the address of the farm.
+// farmVariable is the environment variable that makes the test binary run `muster server`. It contains the address of
+// the farm.
 const farmVariable = "MUSTER_TEST_FARM"
 
 func init() {
@@ -86,7 +87,15 @@ type FarmAnswer struct {
 func (f *farm) Ask(q FarmCall, a *FarmAnswer) error {
 	ctx := context.Background()
 	m := q.Call
-	call := drivers.Call{Key: m.Key, Handle: m.Handle, Epoch: m.Epoch, Term: m.Term, Settings: m.Settings, Properties: m.Properties, Owner: m.Owner}
+	call := drivers.Call{
+		Key:        m.Key,
+		Handle:     m.Handle,
+		Epoch:      m.Epoch,
+		Term:       m.Term,
+		Settings:   m.Settings,
+		Properties: m.Properties,
+		Owner:      m.Owner,
+	}
 	var err error
 	switch q.Do {
 	case "describe":
@@ -235,9 +244,9 @@ func farmNodes(t *testing.T, machines string, more ...string) []*process {
 	return startProcesses(t, self, ports, more...)
 }
 
-// Every command of the published client runs through HAProxy while three nodes are restarted in turn. The client sends each
-// request once, and none may fail. When the nodes are killed instead, HAProxy repeats requests with idempotency keys; commands
-// with an effect outside of the cluster have no keys and are left out.
+// Every command of the published client runs through HAProxy while three nodes are restarted in turn. The client sends
+// each request once, and none may fail. When the nodes are killed instead, HAProxy repeats requests with idempotency
+// keys; commands with an effect outside of the cluster have no keys and are left out.
 func TestPublishedClientBehindHAProxy(t *testing.T) {
 	dir, wanted := publishedClient(t)
 	if !wanted {
@@ -253,7 +262,8 @@ func TestPublishedClientBehindHAProxy(t *testing.T) {
 		t.Run(how.name, func(t *testing.T) {
 			machines := filepath.Join(t.TempDir(), "machines")
 			all := farmNodes(t, machines, "--drain", "3s")
-			c := newComodit(t, dir, "http://"+haproxy(t, how.repeats, all[0].http, all[1].http, all[2].http)+"/api", all[0].passwordFile())
+			c := newComodit(t, dir, "http://"+haproxy(t, how.repeats, all[0].http, all[1].http, all[2].http)+"/api",
+				all[0].passwordFile())
 			c.machines = machines
 			done := make(chan struct{})
 			go func() {
@@ -276,10 +286,12 @@ func TestPublishedClientBehindHAProxy(t *testing.T) {
 	}
 }
 
-// restartInTurn restarts one node after the other until done is closed. It returns the number of restarts, and how many of
-// them were of the leader. It pauses while a command waits for long, since the loss of an agent's disconnect message is only
-// corrected under a stable leader.
-func restartInTurn(t *testing.T, all []*process, sig syscall.Signal, c *comodit, done chan struct{}) (restarts, led int) {
+// restartInTurn restarts one node after the other until done is closed. It returns the number of restarts, and how many
+// of them were of the leader. It pauses while a command waits for long, since the loss of an agent's disconnect message
+// is only corrected under a stable leader.
+func restartInTurn(
+	t *testing.T, all []*process, sig syscall.Signal, c *comodit, done chan struct{},
+) (restarts, led int) {
 	t.Helper()
 	pause := time.NewTicker(time.Second)
 	defer pause.Stop()

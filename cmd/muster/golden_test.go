@@ -18,8 +18,8 @@ import (
 	"github.com/muster-hq/muster/internal/poll"
 )
 
-// golden is one command of the published client, with arguments separated by |, and a string that its output must contain. ""
-// stands for no output.
+// golden is one command of the published client, with arguments separated by |, and a string that its output must
+// contain. "" stands for no output.
 type golden struct {
 	line, want string
 	until      bool           // repeated until it prints that
@@ -55,8 +55,8 @@ type comodit struct {
 	calm   atomic.Bool // a command is repeated for long: what it waits for is to come about undisturbed
 }
 
-// publishedClient returns the folder with the source of the published client. Without COMODIT_CLIENT it returns false; that does not
-// count as a skip, since the recorded exchanges always run.
+// publishedClient returns the folder with the source of the published client. Without COMODIT_CLIENT it returns false;
+// that does not count as a skip, since the recorded exchanges always run.
 func publishedClient(t *testing.T) (dir string, wanted bool) {
 	t.Helper()
 	dir = os.Getenv("COMODIT_CLIENT")
@@ -97,13 +97,20 @@ func newComodit(t *testing.T, dir, url, passwordFile string) *comodit {
 		t.Fatal(err)
 	}
 	for name, text := range map[string]string{
-		".comoditrc": fmt.Sprintf("[client]\ndefault_profile = default\n[default]\napi = %s\nusername = %s\npassword = %s\nvnc_viewer_call = echo viewer of %%%%h:%%%%p\n",
+		".comoditrc": fmt.Sprintf("[client]\ndefault_profile = default\n[default]\napi = %s\nusername = %s\n"+
+			"password = %s\nvnc_viewer_call = echo viewer of %%%%h:%%%%p\n",
 			url, adminName, password),
-		"editor":   "#!/bin/sh\necho edited >> \"$1\"\ntouch -d @1 \"$1\"\n",
-		"web.json": goldenApplication, "cloud.json": goldenPlatform, "os.json": goldenDistribution,
-		"site.conf": "listen ${port} of ${_host.name};\n", "boot": "##size## of ##_host.name## ${x}\n", "ks": "lang ${lang};\n", "thumb": "a picture\n",
+		"editor":     "#!/bin/sh\necho edited >> \"$1\"\ntouch -d @1 \"$1\"\n",
+		"web.json":   goldenApplication,
+		"cloud.json": goldenPlatform,
+		"os.json":    goldenDistribution,
+		"site.conf":  "listen ${port} of ${_host.name};\n",
+		"boot":       "##size## of ##_host.name## ${x}\n",
+		"ks":         "lang ${lang};\n",
+		"thumb":      "a picture\n",
 	} {
-		if err := os.WriteFile(filepath.Join(c.home, name), []byte(text), 0o700); err != nil { //nolint:gosec // one is a program
+		if err := os.WriteFile(filepath.Join(c.home, name), []byte(text),
+			0o700); err != nil { //nolint:gosec // one is a program
 			t.Fatal(err)
 		}
 	}
@@ -117,9 +124,11 @@ func (c *comodit) command(script string, args ...string) *exec.Cmd {
 	if err != nil {
 		c.t.Fatal(err)
 	}
-	cmd := exec.CommandContext(c.t.Context(), "/usr/bin/python3", append([]string{at}, args...)...) //nolint:gosec // the test's own arguments
+	cmd := exec.CommandContext(c.t.Context(), "/usr/bin/python3",
+		append([]string{at}, args...)...) //nolint:gosec // the test's own arguments
 	cmd.Dir = c.home
-	cmd.Env = append(os.Environ(), "HOME="+c.home, "EDITOR="+filepath.Join(c.home, "editor"), "VISUAL=", "PYTHONPATH="+c.dir, "PYTHONDONTWRITEBYTECODE=1")
+	cmd.Env = append(os.Environ(), "HOME="+c.home, "EDITOR="+filepath.Join(c.home, "editor"), "VISUAL=",
+		"PYTHONPATH="+c.dir, "PYTHONDONTWRITEBYTECODE=1")
 	return cmd
 }
 
@@ -233,7 +242,8 @@ func goldenSections() []struct {
 	}
 }
 
-// goldenLeftOut returns the commands that are not tested, with the reason. "help" stands for all commands that end with it.
+// goldenLeftOut returns the commands that are not tested, with the reason. "help" stands for all commands that end with
+// it.
 func goldenLeftOut() map[string]string {
 	out := map[string]string{
 		"help":                                     "prints the client's own text and sends no request",
@@ -313,7 +323,8 @@ func devProcess(t *testing.T) (info devInfo, passwordFile string) {
 	t.Helper()
 	dir := filepath.Join(t.TempDir(), "dev")
 	log := &output{}
-	cmd := exec.Command(musterProgram(t), "dev", "--simulate", "--data", dir, "--http", testPorts(t, 1)[0]) //nolint:gosec // the test's own arguments
+	cmd := exec.Command(musterProgram(t), "dev", "--simulate", "--data", dir, "--http",
+		testPorts(t, 1)[0]) //nolint:gosec // the test's own arguments
 	cmd.Stdout = log
 	cmd.Stderr = log
 	if err := cmd.Start(); err != nil {
@@ -327,13 +338,16 @@ func devProcess(t *testing.T) (info devInfo, passwordFile string) {
 		}
 	})
 	file := filepath.Join(dir, "dev.json")
-	poll.Until(t, "dev.json", func() bool { _, err := os.Stat(file); return err == nil })
+	poll.Until(t, "dev.json", func() bool {
+		_, err := os.Stat(file)
+		return err == nil
+	})
 	info = devInfoOf(t, file)
 	return info, info.Admin.PasswordFile
 }
 
-// Every command of the published client runs against `muster dev --simulate`. COMODIT_CLIENT is the folder with the client's
-// source. The test needs python3-pycurl, python3-future, python3-six and python3-progressbar.
+// Every command of the published client runs against `muster dev --simulate`. COMODIT_CLIENT is the folder with the
+// client's source. The test needs python3-pycurl, python3-future, python3-six and python3-progressbar.
 func TestPublishedClient(t *testing.T) {
 	dir, wanted := publishedClient(t)
 	if !wanted {

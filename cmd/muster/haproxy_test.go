@@ -25,8 +25,8 @@ import (
 	"github.com/muster-hq/muster/internal/poll"
 )
 
-// haproxy starts HAProxy with the part of deploy/haproxy/haproxy.cfg that serves the API, for the nodes at three addresses. It returns its
-// address. Without repeats it neither cuts off nor repeats requests.
+// haproxy starts HAProxy with the part of deploy/haproxy/haproxy.cfg that serves the API, for the nodes at three
+// addresses. It returns its address. Without repeats it neither cuts off nor repeats requests.
 func haproxy(t *testing.T, repeats bool, nodes ...string) string {
 	t.Helper()
 	bin, err := exec.LookPath("haproxy")
@@ -46,7 +46,10 @@ func haproxy(t *testing.T, repeats bool, nodes ...string) string {
 		t.Fatal(err)
 	}
 	conf, _, _ := strings.Cut(string(text), "listen bus\n")
-	replace := []string{"bind :80 ", "bind " + addr + " ", "abns@muster", "abns@muster" + strconv.Itoa(port[0]), "fd-hard-limit 100000", "maxconn 200", "option httplog", "no log"}
+	replace := []string{
+		"bind :80 ", "bind " + addr + " ", "abns@muster", "abns@muster" + strconv.Itoa(port[0]), "fd-hard-limit 100000",
+		"maxconn 200", "option httplog", "no log",
+	}
 	for i, node := range nodes {
 		replace = append(replace, fmt.Sprintf(`"$NODE%d":8000`, i+1), node)
 	}
@@ -118,12 +121,14 @@ func TestRollingRestartBehindHAProxy(t *testing.T) {
 			wg.Go(func() {
 				for k := 0; ctx.Err() == nil; k++ {
 					name := fmt.Sprintf("%s-%d-%d", name, i, k)
-					if err := c.Call(t.Context(), client.Op{Name: "organizations.create", Body: map[string]string{"name": name}}, nil); err != nil {
+					if err := c.Call(t.Context(), client.Op{Name: "organizations.create", Body: map[string]string{"name": name}},
+						nil); err != nil {
 						t.Errorf("writing %s: %v", name, err)
 					} else {
 						wrote.Add(1)
 					}
-					if err := c.Call(t.Context(), client.Op{Name: "organizations.show", Params: map[string]string{"org": name}}, nil); err != nil {
+					if err := c.Call(t.Context(), client.Op{Name: "organizations.show", Params: map[string]string{"org": name}},
+						nil); err != nil {
 						t.Errorf("reading %s: %v", name, err)
 					}
 					select { // leaves processor time to the nodes
@@ -170,7 +175,8 @@ func TestRollingRestartBehindHAProxy(t *testing.T) {
 	t.Logf("%d writes, each read again", wrote.Load())
 }
 
-// A write without a key is never repeated. It must still succeed if its node stops being ready meanwhile, as in a rolling restart.
+// A write without a key is never repeated. It must still succeed if its node stops being ready meanwhile, as in a
+// rolling restart.
 func TestHAProxyLetsUnreadyFakeNodeFinishItsRequests(t *testing.T) {
 	t.Parallel()
 	var unready, refusals atomic.Int32 // the number of the node that has the write, and its failed checks
@@ -182,7 +188,9 @@ func TestHAProxyLetsUnreadyFakeNodeFinishItsRequests(t *testing.T) {
 				if !unready.CompareAndSwap(0, i+1) {
 					t.Error("the write was repeated")
 				}
-				_ = poll.Wait(r.Context(), "failed checks", poll.Timeout, func(context.Context) (bool, error) { return refusals.Load() > 4, nil })
+				_ = poll.Wait(r.Context(), "failed checks", poll.Timeout, func(context.Context) (bool, error) {
+					return refusals.Load() > 4, nil
+				})
 			case r.URL.Path == "/readyz" && unready.Load() == i+1:
 				refusals.Add(1)
 				w.WriteHeader(http.StatusServiceUnavailable)

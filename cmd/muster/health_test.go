@@ -18,7 +18,10 @@ func TestHealthNeedsNoLogin(t *testing.T) {
 	ready := nodeOn(t, p[:4], "n1").start()
 	waiting := nodeOn(t, p[4:8], "n2", "--bootstrap-expect", "3", "--join", strings.Join([]string{p[5], p[8], p[9]}, ","),
 		"--token-file", textFile(t, "secret", "only-for-this-test-only\n")).start()
-	for want, args := range map[string][]string{"ready\n": {"--server", ready.http}, "live\n": {"--live", "--server", waiting.http}} {
+	for want, args := range map[string][]string{
+		"ready\n": {"--server", ready.http},
+		"live\n":  {"--live", "--server", waiting.http},
+	} {
 		poll.Until(t, "a node to be "+want, func() bool {
 			out, _, code := muster(t, append([]string{"cluster", "health"}, args...)...)
 			return code == exitDone && out == want

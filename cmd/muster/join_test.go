@@ -55,7 +55,8 @@ func TestServerWithOrganizationsCannotJoin(t *testing.T) {
 	pw := second.passwordFile()
 	second.do(pw, "organization", "create", "acme")
 	_, errs, code := muster(t, second.as(pw, "cluster", "join", first.cluster, "--token-file", token)...)
-	if code != exitConflict || !strings.Contains(errs, "holds 1 organization") || !strings.Contains(errs, "empty its data directory") {
+	if code != exitConflict || !strings.Contains(errs, "holds 1 organization") ||
+		!strings.Contains(errs, "empty its data directory") {
 		t.Errorf("status %d, %s", code, errs)
 	}
 	if out := second.do(pw, "organization", "list", "-o", "name"); strings.TrimSpace(out) != "acme" {

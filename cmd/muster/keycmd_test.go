@@ -15,14 +15,16 @@ import (
 	"github.com/muster-hq/muster/fsm/seal"
 )
 
-// The keys of a data directory are exported with a passphrase, and imported into the directory of a node that has lost its keys.
-// Neither needs a running server.
+// The keys of a data directory are exported with a passphrase, and imported into the directory of a node that has lost
+// its keys. Neither needs a running server.
 func TestKeyExportWithPassphrase(t *testing.T) {
 	t.Parallel()
 	folder := func(ring *seal.Keyring) string {
 		dir := t.TempDir()
 		path := cluster.ClusterKeyPath(filepath.Join(dir, "cluster"))
-		if err := errors.Join(os.MkdirAll(filepath.Dir(path), 0o700), os.WriteFile(filepath.Join(dir, "cluster", "node.json"), []byte(`{"node": "n1", "mode": "alone"}`), 0o600)); err != nil {
+		if err := errors.Join(os.MkdirAll(filepath.Dir(path), 0o700),
+			os.WriteFile(filepath.Join(dir, "cluster", "node.json"), []byte(`{"node": "n1", "mode": "alone"}`), 0o600)); err !=
+			nil {
 			t.Fatal(err)
 		}
 		if ring != nil {
@@ -66,7 +68,8 @@ func TestKeyExportWithPassphrase(t *testing.T) {
 	if err != nil {
 		t.Fatal(err)
 	}
-	if out, errs, code := muster(t, "cluster", "key", "export", file, "--data", dir, "--passphrase-fd", fmt.Sprint(fd), "-o", "json"); code != exitDone || !strings.Contains(out, id) || errs != "" {
+	if out, errs, code := muster(t, "cluster", "key", "export", file, "--data", dir, "--passphrase-fd",
+		fmt.Sprint(fd), "-o", "json"); code != exitDone || !strings.Contains(out, id) || errs != "" {
 		t.Fatalf("export: status %d, %s%s", code, out, errs)
 	}
 	text, err := os.ReadFile(file)
@@ -74,19 +77,23 @@ func TestKeyExportWithPassphrase(t *testing.T) {
 		t.Fatalf("the file is %s, %v", text, err)
 	}
 	into := folder(nil)
-	if _, errs, code := muster(t, "cluster", "key", "import", file, "--data", into, "--passphrase-file", other); code != exitUsage || !strings.Contains(errs, "passphrase") {
+	if _, errs, code := muster(t, "cluster", "key", "import", file, "--data", into, "--passphrase-file",
+		other); code != exitUsage || !strings.Contains(errs, "passphrase") {
 		t.Errorf("another passphrase: status %d, %s", code, errs)
 	}
 	if _, err := os.Stat(cluster.ClusterKeyPath(filepath.Join(into, "cluster"))); err == nil {
 		t.Error("a refusal left keys")
 	}
-	if out, errs, code := muster(t, "cluster", "key", "import", file, "--data", into, "--passphrase-file", pass, "-o", "json"); code != exitDone || !strings.Contains(out, id) {
+	if out, errs, code := muster(t, "cluster", "key", "import", file, "--data", into, "--passphrase-file",
+		pass, "-o", "json"); code != exitDone || !strings.Contains(out, id) {
 		t.Errorf("import: status %d, %s%s", code, out, errs)
 	}
-	if got, err := os.ReadFile(cluster.ClusterKeyPath(filepath.Join(into, "cluster"))); err != nil || !bytes.Equal(got, ring.Text()) {
+	if got, err := os.ReadFile(cluster.ClusterKeyPath(filepath.Join(into, "cluster"))); err != nil ||
+		!bytes.Equal(got, ring.Text()) {
 		t.Errorf("the keys there: %v", err)
 	}
-	if _, errs, code := muster(t, "cluster", "key", "import", file, "--data", t.TempDir(), "--passphrase-file", pass); code != exitUsage || !strings.Contains(errs, "not the data directory") {
+	if _, errs, code := muster(t, "cluster", "key", "import", file, "--data", t.TempDir(), "--passphrase-file",
+		pass); code != exitUsage || !strings.Contains(errs, "not the data directory") {
 		t.Errorf("into no data directory: status %d, %s", code, errs)
 	}
 }

@@ -43,5 +43,6 @@ func execute(ctx context.Context, args []string, stdin io.Reader, stdout, stderr
 }
 
 func rootCommand(getenv func(string) string) *cobra.Command {
-	return cli.Root(version, getenv, serve.ServerCommand(version, nil), serve.DevCommand(version), serve.DriverTestCommand())
+	return cli.Root(version, getenv, serve.ServerCommand(version, nil),
+		serve.DevCommand(version), serve.DriverTestCommand())
 }

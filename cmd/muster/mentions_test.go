@@ -15,10 +15,11 @@ import (
 	"github.com/spf13/cobra"
 )
 
-// mentionedCommands returns the words after "muster" in a file: in text, in the strings of Go, and in calls that pass each word
-// as an argument.
+// mentionedCommands returns the words after "muster" in a file: in text, in the strings of Go, and in calls that pass
+// each word as an argument.
 func mentionedCommands(name, text string) (all [][]string) {
-	calls := regexp.MustCompile(`(?:\bcommand\(|\bwords: [^\[\n]*\[|\.(?:muster|musterFails|tryMuster)\(|\.waitMuster\(\[\]string\{)((?:"[a-z][a-z-]*"(?:, |\)|\]|\}))+)`)
+	calls := regexp.MustCompile(
+		`(?:\bcommand\(|\bwords: [^\[\n]*\[|\.(?:muster|musterFails|tryMuster)\(|\.waitMuster\(\[\]string\{)((?:"[a-z][a-z-]*"(?:, |\)|\]|\}))+)`)
 	if strings.HasSuffix(name, ".js") || strings.HasSuffix(name, "_test.go") {
 		for _, m := range calls.FindAllStringSubmatch(text, -1) {
 			all = append(all, regexp.MustCompile(`[a-z-]+`).FindAllString(m[1], -1))
@@ -28,8 +29,10 @@ func mentionedCommands(name, text string) (all [][]string) {
 		text = goStrings(text)
 	}
 	// The group, the user, and the names of objects in Docker and Kubernetes.
-	text = regexp.MustCompile(`(-[gun]|namespace|exec|install|upgrade|rollback|secret|generic) muster `).ReplaceAllString(text, " ")
-	for _, m := range regexp.MustCompile("(?m)(?:^|\\\\n|bin/|[ \t`\"'(>])muster((?: [a-z][a-z-]*)+)").FindAllStringSubmatch(text, -1) {
+	text = regexp.MustCompile(`(-[gun]|namespace|exec|install|upgrade|rollback|secret|generic) muster `).
+		ReplaceAllString(text, " ")
+	for _, m := range regexp.MustCompile("(?m)(?:^|\\\\n|bin/|[ \t`\"'(>])muster((?: [a-z][a-z-]*)+)").
+		FindAllStringSubmatch(text, -1) {
 		all = append(all, strings.Fields(m[1]))
 	}
 	return all
@@ -53,7 +56,8 @@ func goStrings(source string) string {
 // notCommands are the words after muster in labels of keys, names of users, and the unknown commands of tests.
 const notCommands = "authority cut data fly idempotency muster-agent name oidc password session set value"
 
-// unknownWord returns the first word that should be a command and is none, or "". A sentence may continue after a command.
+// unknownWord returns the first word that should be a command and is none, or "". A sentence may continue after a
+// command.
 func unknownWord(cmd *cobra.Command, words []string) string {
 	prose := strings.Fields("a and are as binary can command for from has in is of on or the to with")
 	if len(words) == 0 || !cmd.HasSubCommands() || slices.Contains(prose, words[0]) {
@@ -81,11 +85,13 @@ func TestMentionedCommandsExist(t *testing.T) {
 			return cmp.Or(err, fs.SkipDir)
 		}
 		isTest := strings.HasSuffix(name, "_test.go") && !strings.HasPrefix(name, "test/") // these run their commands
-		if !slices.Contains([]string{".go", ".js", ".md", ".sh", ".txt"}, filepath.Ext(name)) || isTest || name == "CHANGELOG.md" {
+		if !slices.Contains([]string{".go", ".js", ".md", ".sh", ".txt"}, filepath.Ext(name)) ||
+			isTest || name == "CHANGELOG.md" {
 			return nil
 		}
 		text, err := os.ReadFile(filepath.Join(repository, name))
-		if !strings.Contains(string(text), "muster ") && !strings.Contains(string(text), "uster(") && filepath.Ext(name) != ".js" {
+		if !strings.Contains(string(text), "muster ") &&
+			!strings.Contains(string(text), "uster(") && filepath.Ext(name) != ".js" {
 			return err
 		}
 		for _, words := range mentionedCommands(name, string(text)) {

@@ -49,7 +49,11 @@ func TestNewTokenReplacesPinnedCA(t *testing.T) {
 	wrong.CA = strings.Repeat("0", 64)
 	s, err := agent.OpenState(state)
 	must(t, err)
-	err = agent.FollowToken(t.Context(), s, agent.EnrollOptions{Log: slog.New(slog.DiscardHandler), URLs: []string{"amqps://" + n.bus}, Token: wrong})
+	err = agent.FollowToken(t.Context(), s, agent.EnrollOptions{
+		Log:   slog.New(slog.DiscardHandler),
+		URLs:  []string{"amqps://" + n.bus},
+		Token: wrong,
+	})
 	must(t, s.Close())
 	if err != nil || mustRead(t, filepath.Join(state, "ca.pem")) != pinned {
 		t.Fatalf("a token whose CA the bus does not have changed the pin: %v", err)
@@ -60,7 +64,10 @@ func TestNewTokenReplacesPinnedCA(t *testing.T) {
 
 	other := httptest.NewTLSServer(nil)
 	other.Close()
-	d.write("web1/state/ca.pem", string(pem.EncodeToMemory(&pem.Block{Type: "CERTIFICATE", Bytes: other.Certificate().Raw})))
+	d.write("web1/state/ca.pem", string(pem.EncodeToMemory(&pem.Block{
+		Type:  "CERTIFICATE",
+		Bytes: other.Certificate().Raw,
+	})))
 	d.write("token", do("enroll-token", "create", "--token-only"))
 	d.startAgent("web1", n)
 	poll.Until(t, "the CA of the new token", func() bool { return mustRead(t, filepath.Join(state, "ca.pem")) == pinned })
@@ -74,7 +81,8 @@ func TestNewTokenReplacesPinnedCA(t *testing.T) {
 	do("host", "create", "db")
 	d.write("token", do("enroll-token", "create", "--host", "db", "--token-only")) // while the agent runs
 	poll.Until(t, "a new enrollment", func() bool { return id() != first && id() != "" })
-	if list := do("enroll-token", "list", "-o", "json"); !strings.Contains(list, `"host": "db"`) || !strings.Contains(list, `"used": 1`) {
+	if list := do("enroll-token", "list", "-o", "json"); !strings.Contains(list, `"host": "db"`) ||
+		!strings.Contains(list, `"used": 1`) {
 		t.Errorf("the tokens are %s", list)
 	}
 }

@@ -59,9 +59,20 @@ func TestOrganizationMovesBetweenClusters(t *testing.T) {
 		t.Fatal(err)
 	}
 	for h := range 50 {
-		op := client.Op{Name: "hosts.create", Params: map[string]string{"org": "acme", "env": "Default"}, Body: map[string]any{
-			"name": fmt.Sprintf("host %03d", h), "platform": "Demo Platform", "applications": []string{"Wordpress"},
-			"settings": []any{map[string]any{"key": "password", "value": fmt.Sprintf("s3cret-%d", h), "schema": map[string]any{"secret": true}}}}}
+		op := client.Op{
+			Name:   "hosts.create",
+			Params: map[string]string{"org": "acme", "env": "Default"},
+			Body: map[string]any{
+				"name":         fmt.Sprintf("host %03d", h),
+				"platform":     "Demo Platform",
+				"applications": []string{"Wordpress"},
+				"settings": []any{map[string]any{
+					"key":    "password",
+					"value":  fmt.Sprintf("s3cret-%d", h),
+					"schema": map[string]any{"secret": true},
+				}},
+			},
+		}
 		if err := cl.Call(t.Context(), op, nil); err != nil {
 			t.Fatal(err)
 		}
@@ -90,7 +101,8 @@ func TestOrganizationMovesBetweenClusters(t *testing.T) {
 			t.Fatalf("%s was\n%s\nand is\n%s", name, previous[name], is[name])
 		}
 	}
-	shown := fresh.do(first, "setting", "show", "password", "-O", "acme", "-E", "Default", "--host", "host 023", "-o", "json", "--show-secrets")
+	shown := fresh.do(first, "setting", "show", "password", "-O", "acme", "-E", "Default", "--host",
+		"host 023", "-o", "json", "--show-secrets")
 	if !strings.Contains(shown, "s3cret-23") {
 		t.Errorf("a secret after the import: %s", shown)
 	}
@@ -103,7 +115,8 @@ func TestOrganizationMovesBetweenClusters(t *testing.T) {
 	if code != exitDone || !strings.Contains(out, "acme 2") || !strings.Contains(errs, "50 secrets were left out") {
 		t.Errorf("import of it: status %d, %s%s", code, out, errs)
 	}
-	if _, errs, code := muster(t, fresh.as(first, "organization", "import", one)...); code != exitConflict || !strings.Contains(errs, "taken") {
+	if _, errs, code := muster(t, fresh.as(first, "organization", "import", one)...); code != exitConflict ||
+		!strings.Contains(errs, "taken") {
 		t.Errorf("under a name that is taken: status %d, %s", code, errs)
 	}
 	b, err := os.ReadFile(one)
@@ -111,10 +124,12 @@ func TestOrganizationMovesBetweenClusters(t *testing.T) {
 		t.Fatal(err)
 	}
 	b[len(b)/2] ^= 4
-	if _, errs, code := muster(t, fresh.as(first, "organization", "import", textFile(t, "bad", string(b)), "--name", "x")...); code != exitFailed {
+	if _, errs, code := muster(t,
+		fresh.as(first, "organization", "import", textFile(t, "bad", string(b)), "--name", "x")...); code != exitFailed {
 		t.Errorf("a damaged file: status %d, %s", code, errs)
 	}
-	if _, errs, code := muster(t, old.as(pw, "organization", "export", "acme")...); code != exitUsage || !strings.Contains(errs, "--file") {
+	if _, errs, code := muster(t, old.as(pw, "organization", "export", "acme")...); code != exitUsage ||
+		!strings.Contains(errs, "--file") {
 		t.Errorf("without a file: status %d, %s", code, errs)
 	}
 }

@@ -145,7 +145,8 @@ func TestClusterStatusExitCodes(t *testing.T) {
 		if (form == "json" && json.Unmarshal([]byte(out), &st) != nil) || !strings.Contains(out, "certificateExpires") {
 			t.Errorf("-o %s:\n%s", form, out)
 		}
-		if form == "json" && (!st.Healthy || st.Voters != 3 || st.Tolerance != 1 || st.Members[0].DiskFree == 0 || st.Schema < 1) {
+		if form == "json" &&
+			(!st.Healthy || st.Voters != 3 || st.Tolerance != 1 || st.Members[0].DiskFree == 0 || st.Schema < 1) {
 			t.Errorf("the status is %+v", st)
 		}
 	}

@@ -18,8 +18,8 @@ import (
 	"github.com/muster-hq/muster/internal/poll"
 )
 
-// Two of three servers are killed under load, and the third one is recovered. It serves every write that it had, in a new
-// epoch, and two new nodes join. The lost nodes are refused when they start again.
+// Two of three servers are killed under load, and the third one is recovered. It serves every write that it had, in a
+// new epoch, and two new nodes join. The lost nodes are refused when they start again.
 func TestRecoverAfterMajorityLoss(t *testing.T) {
 	if testing.Short() {
 		t.Skip("-short: kills processes under load")
@@ -57,7 +57,9 @@ func TestRecoverAfterMajorityLoss(t *testing.T) {
 	for _, p := range all[1:] {
 		_ = p.end(syscall.SIGKILL)
 	}
-	poll.Until(t, "n1 to have no leader", func() bool { return last.probe("/leaderz") != 200 && last.probe("/readyz") == 503 })
+	poll.Until(t, "n1 to have no leader", func() bool {
+		return last.probe("/leaderz") != 200 && last.probe("/readyz") == 503
+	})
 	cancel()
 	wg.Wait()
 	_ = last.end(syscall.SIGKILL)
@@ -123,7 +125,8 @@ func TestRecoverAfterMajorityLoss(t *testing.T) {
 	for _, p := range all[1:] {
 		select {
 		case err := <-p.ended:
-			if said := p.log.String(); err == nil || !strings.Contains(said, "was removed from its cluster") || !strings.Contains(said, "delete its directory") {
+			if said := p.log.String(); err == nil || !strings.Contains(said, "was removed from its cluster") ||
+				!strings.Contains(said, "delete its directory") {
 				t.Errorf("%s ended with %v:\n%s", p.name, err, said)
 			}
 		case <-time.After(waitTimeout):

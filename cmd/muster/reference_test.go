@@ -25,7 +25,8 @@ func page(cmd *cobra.Command) string {
 }
 
 func section(b *strings.Builder, cmd *cobra.Command, depth int) {
-	fmt.Fprintf(b, "%s %s\n\n%s.\n\n", strings.Repeat("#", min(depth, 4)), cmd.CommandPath(), strings.TrimRight(cmd.Short, "."))
+	fmt.Fprintf(b, "%s %s\n\n%s.\n\n",
+		strings.Repeat("#", min(depth, 4)), cmd.CommandPath(), strings.TrimRight(cmd.Short, "."))
 	if cmd.Long != "" && cmd.Long != cmd.Short {
 		fmt.Fprintf(b, "%s\n\n", prose(cmd.Long))
 	}
@@ -43,7 +44,8 @@ func section(b *strings.Builder, cmd *cobra.Command, depth int) {
 		}
 	})
 	if usages := flags.FlagUsages(); usages != "" {
-		fmt.Fprintf(b, "Flags%s:\n\n```\n%s\n```\n\n", map[bool]string{true: ", of all commands below, too"}[cmd.HasSubCommands()], undent(usages))
+		fmt.Fprintf(b, "Flags%s:\n\n```\n%s\n```\n\n",
+			map[bool]string{true: ", of all commands below, too"}[cmd.HasSubCommands()], undent(usages))
 	}
 	for _, sub := range cmd.Commands() {
 		if sub.IsAvailableCommand() {
@@ -93,7 +95,8 @@ func reference(t *testing.T) map[string]string {
 	root.InitDefaultCompletionCmd()
 	files := map[string]string{}
 	var index strings.Builder
-	index.WriteString("# muster: the commands\n\nMade from the commands themselves (`go generate ./cmd/muster`). The same as man pages: `docs/reference/man`.\n\n")
+	index.WriteString("# muster: the commands\n\nMade from the commands themselves (`go generate ./cmd/muster`). " +
+		"The same as man pages: `docs/reference/man`.\n\n")
 	for _, g := range append(root.Groups(), &cobra.Group{Title: "More:"}) {
 		fmt.Fprintf(&index, "## %s\n\n", strings.TrimRight(g.Title, ":"))
 		for _, cmd := range root.Commands() {
@@ -109,14 +112,16 @@ func reference(t *testing.T) map[string]string {
 		index.WriteString("\n")
 	}
 	files["cli/README.md"] = strings.TrimRight(index.String(), "\n") + "\n"
-	files["man/muster.1"] = man("muster", root.Short, "# muster\n\n"+prose(root.Long)+"\n\n"+strings.ReplaceAll(index.String(), ".md)", ".1)"))
+	files["man/muster.1"] = man("muster", root.Short,
+		"# muster\n\n"+prose(root.Long)+"\n\n"+strings.ReplaceAll(index.String(), ".md)", ".1)"))
 	return files
 }
 
 // man converts a page to a man page. It has no date, so that the output is reproducible.
 func man(name, short, text string) string {
 	_, body, _ := strings.Cut(text, "\n")
-	head := fmt.Sprintf("%% %q \"1\" \"\" \"Muster\" \"Muster\"\n\n# NAME\n\n%s - %s\n\n# DESCRIPTION\n", strings.ToUpper(name), name, short)
+	head := fmt.Sprintf("%% %q \"1\" \"\" \"Muster\" \"Muster\"\n\n# NAME\n\n%s - %s\n\n# DESCRIPTION\n",
+		strings.ToUpper(name), name, short)
 	return string(md2man.Render([]byte(head + body)))
 }
 

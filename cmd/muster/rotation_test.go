@@ -52,7 +52,10 @@ func TestCASigningKeysAndJoinSecretRotateUnderWrites(t *testing.T) {
 	d := newDisaster(t)
 	first, _ := d.startNodes(oldSecret)
 	d.write("password", mustRead(t, first.passwordFile()))
-	admin := func(commands string) string { t.Helper(); return d.run(first, asFormerAdministrator+commands) }
+	admin := func(commands string) string {
+		t.Helper()
+		return d.run(first, asFormerAdministrator+commands)
+	}
 	d.write("conf.ftl", "${round}\n")
 	d.write("web.yaml", `name: web
 files: [{name: conf, path: /conf, template: {name: conf}}]
@@ -75,7 +78,10 @@ parameters: [{name: Round, key: round, schema: {type: string}, value: before}]`)
 	have("before", "online", "offline")
 	stopOffline()
 	before := first.status(first.passwordFile()).CA
-	oldKeys := map[string]string{"online": read("online", "state/keys.json"), "offline": read("offline", "state/keys.json")}
+	oldKeys := map[string]string{
+		"online":  read("online", "state/keys.json"),
+		"offline": read("offline", "state/keys.json"),
+	}
 
 	stopWriting := d.keepWriting()
 	d.write("secret", "the secret after the rotation")
@@ -102,10 +108,14 @@ parameters: [{name: Round, key: round, schema: {type: string}, value: before}]`)
 	joiner := nodeOn(t, testPorts(t, 4), "n4")
 	log := &output{}
 	d.write("old-secret", oldSecret)
-	join := d.shell(joiner, "exec muster server --name n4 --bootstrap-expect 3 --join n1:8001,n2:8001,n3:8001 --token-file old-secret")
+	join := d.shell(joiner,
+		"exec muster server --name n4 --bootstrap-expect 3 --join n1:8001,n2:8001,n3:8001 --token-file old-secret")
 	join.Stderr = log
 	must(t, join.Start())
-	defer func() { _ = join.Process.Kill(); _ = join.Wait() }()
+	defer func() {
+		_ = join.Process.Kill()
+		_ = join.Wait()
+	}()
 
 	have("after", "offline", "late")
 	poll.Until(t, "all agents to have the new CA and new keys", func() bool {
@@ -119,7 +129,9 @@ parameters: [{name: Round, key: round, schema: {type: string}, value: before}]`)
 			t.Errorf("%s keeps the old CA or its old key", host)
 		}
 	}
-	poll.Until(t, "the refusal of the old secret", func() bool { return strings.Contains(fmt.Sprint(log), "it has another join secret") })
+	poll.Until(t, "the refusal of the old secret", func() bool {
+		return strings.Contains(fmt.Sprint(log), "it has another join secret")
+	})
 	if members := first.status(first.passwordFile()).Members; len(members) != 3 {
 		t.Errorf("the old secret has admitted a node: %+v", members)
 	}

@@ -45,7 +45,8 @@ func TestMain(m *testing.M) {
 	if filepath.Base(os.Args[0]) == "muster" {
 		main()
 	}
-	if err := os.Setenv("GOGC", "100"); err != nil { // else each node reserves memory, which takes seconds under the race detector
+	// Else each node reserves memory, which takes seconds under the race detector.
+	if err := os.Setenv("GOGC", "100"); err != nil {
 		panic(err)
 	}
 	testenv.Parallel(4)
@@ -165,13 +166,16 @@ func newNode(t *testing.T, name string, more ...string) *node {
 	return nodeOn(t, testPorts(t, 4), name, more...)
 }
 
-// nodeOn is newNode with four given addresses. Take the ports of nodes that start together by one call of testPorts, since
-// separate calls may return the same port.
+// nodeOn is newNode with four given addresses. Take the ports of nodes that start together by one call of testPorts,
+// since separate calls may return the same port.
 func nodeOn(t *testing.T, p []string, name string, more ...string) *node {
 	t.Helper()
 	n := &node{t: t, name: name, data: filepath.Join(t.TempDir(), name), http: p[0], cluster: p[1], bus: p[3]}
-	n.args = append([]string{"server", "--name", name, "--data", n.data, "--http", p[0], "--cluster", p[1], "--gossip", p[2],
-		"--bus-listen", p[3], "--advertise", loopback, "--log-level", "info", "--drain", "0s", "--autopilot-stabilization", "100ms"}, more...)
+	n.args = append([]string{
+		"server", "--name", name, "--data", n.data, "--http", p[0], "--cluster", p[1], "--gossip", p[2],
+		"--bus-listen", p[3], "--advertise", loopback, "--log-level", "info", "--drain", "0s",
+		"--autopilot-stabilization", "100ms",
+	}, more...)
 	return n
 }
 
@@ -241,7 +245,8 @@ func (n *node) do(passwordFile string, args ...string) string {
 	return out
 }
 
-// status returns the output of `muster cluster status -o json`. It waits for a leader, since a busy machine may hold an election.
+// status returns the output of `muster cluster status -o json`. It waits for a leader, since a busy machine may hold an
+// election.
 func (n *node) status(passwordFile string) spec.ClusterStatus {
 	n.t.Helper()
 	var st spec.ClusterStatus

@@ -41,10 +41,15 @@ func startS3(t *testing.T) s3Server {
 	weed := filepath.Join(testenv.Conda(t, "seaweedfs"), "weed")
 	dir := t.TempDir()
 	ports := testPorts(t, 8)
-	users := textFile(t, "s3.json", `{"identities": [{"name": "muster", "credentials": [{"accessKey": "muster", "secretKey": "`+s3Secret+`"}],
+	users := textFile(t, "s3.json",
+		`{"identities": [{"name": "muster", "credentials": [{"accessKey": "muster", "secretKey": "`+s3Secret+`"}],
 		"actions": ["Admin", "Read", "Write", "List"]}]}`)
-	args := []string{"server", "-dir=" + dir, "-ip=" + loopback, "-s3", "-s3.config=" + users, "-s3.port.iceberg=0", "-master.telemetry=false",
-		"-master.volumeSizeLimitMB=100", "-volume.max=30", "-volume.minFreeSpace=0", "-filer.localSocket=" + dir + "/f", "-s3.localSocket=" + dir + "/s"}
+	args := []string{
+		"server", "-dir=" + dir, "-ip=" + loopback, "-s3", "-s3.config=" + users,
+		"-s3.port.iceberg=0", "-master.telemetry=false",
+		"-master.volumeSizeLimitMB=100", "-volume.max=30", "-volume.minFreeSpace=0",
+		"-filer.localSocket=" + dir + "/f", "-s3.localSocket=" + dir + "/s",
+	}
 	for i, part := range []string{"s3", "master", "volume", "filer"} {
 		_, port, _ := net.SplitHostPort(ports[2*i])
 		_, grpc, _ := net.SplitHostPort(ports[2*i+1])
@@ -62,11 +67,15 @@ func startS3(t *testing.T) s3Server {
 			t.Logf("SeaweedFS said:\n%s", log)
 		}
 	})
-	client, err := minio.New(ports[0], &minio.Options{Creds: credentials.NewStaticV4("muster", s3Secret, ""), MaxRetries: 1})
+	client, err := minio.New(ports[0], &minio.Options{
+		Creds:      credentials.NewStaticV4("muster", s3Secret, ""),
+		MaxRetries: 1,
+	})
 	must(t, err)
 	poll.Until(t, "a bucket that takes objects", func() bool {
 		_ = client.MakeBucket(t.Context(), "backups", minio.MakeBucketOptions{}) // it may exist already
-		_, err := client.PutObject(t.Context(), "backups", "ready", bytes.NewReader(make([]byte, 1<<16)), 1<<16, minio.PutObjectOptions{})
+		_, err := client.PutObject(t.Context(), "backups", "ready",
+			bytes.NewReader(make([]byte, 1<<16)), 1<<16, minio.PutObjectOptions{})
 		return err == nil
 	})
 	return s3Server{client, t, "http://" + ports[0] + "/backups"}
@@ -74,7 +83,8 @@ func startS3(t *testing.T) s3Server {
 
 func (s s3Server) put(name string, content []byte) {
 	s.t.Helper()
-	_, err := s.PutObject(s.t.Context(), "backups", name, bytes.NewReader(content), int64(len(content)), minio.PutObjectOptions{})
+	_, err := s.PutObject(s.t.Context(), "backups", name, bytes.NewReader(content),
+		int64(len(content)), minio.PutObjectOptions{})
 	must(s.t, err)
 }
 
@@ -178,7 +188,9 @@ func (d *disaster) metrics(n *node, texts ...string) {
 		d.run(n, asFormerAdministrator+"muster cluster debug bundle bundle.tar.gz --seconds 0")
 		files := readBundle(d.t, filepath.Join(d.dir, "bundle.tar.gz"))
 		return !slices.ContainsFunc(d.nodes, func(n *node) bool {
-			return slices.ContainsFunc(texts, func(text string) bool { return !strings.Contains(files[n.name+"/metrics.txt"], text) })
+			return slices.ContainsFunc(texts, func(text string) bool {
+				return !strings.Contains(files[n.name+"/metrics.txt"], text)
+			})
 		})
 	})
 }
@@ -188,13 +200,19 @@ func (s s3Server) loseAllDisks() {
 	t := s.t
 	d := newDisaster(s.t)
 	_, section, _ := strings.Cut(mustRead(t, filepath.Join(repository, "docs/how-to/cluster.md")), "### Restore from S3\n")
-	fetch := strings.Replace(strings.Split(strings.Replace(section, "```sh\n", "```", 1), "```")[1], "https://s3.example.org/backups", s.url, 1)
-	foreign := []string{"muster/muster-20200101T000000.000Z-0123abcd-0123456789abcdef.snapshot.age", "muster/muster-notes.txt", "muster/sub/muster-file"}
+	fetch := strings.Replace(strings.Split(strings.Replace(section, "```sh\n", "```", 1), "```")[1],
+		"https://s3.example.org/backups", s.url, 1)
+	foreign := []string{
+		"muster/muster-20200101T000000.000Z-0123abcd-0123456789abcdef.snapshot.age",
+		"muster/muster-notes.txt",
+		"muster/sub/muster-file",
+	}
 	for _, name := range foreign {
 		s.put(name, []byte("not of this cluster"))
 	}
 	for _, n := range d.nodes {
-		n.args = append(n.args, "--backup-url", s.url+"/muster", "--backup-credentials-file", "s3-credentials", "--backup-keep", "3", "--backup-every", "2s")
+		n.args = append(n.args, "--backup-url", s.url+"/muster", "--backup-credentials-file", "s3-credentials",
+			"--backup-keep", "3", "--backup-every", "2s")
 	}
 	d.write("s3-credentials", s3Credentials("a wrong secret"))
 	first, lose := d.startNodes("the secret of the first cluster")
@@ -202,7 +220,8 @@ func (s s3Server) loseAllDisks() {
 	pw := filepath.Join(d.dir, "password")
 	for _, n := range d.nodes {
 		s3Status(n, pw, "the failure", func(b spec.Backup, warnings string) bool {
-			return b.Time == "" && b.Error != "" && strings.Contains(warnings, "SignatureDoesNotMatch: correct --backup-credentials-file")
+			return b.Time == "" && b.Error != "" &&
+				strings.Contains(warnings, "SignatureDoesNotMatch: correct --backup-credentials-file")
 		})
 	}
 	d.metrics(first, `backup_last_success_timestamp_seconds{target="s3"} 0`, `backup_failing{target="s3"} 1`)
@@ -242,7 +261,8 @@ func (s s3Server) loseAllDisks() {
 		n.args = append(n.args, "--backup-keep", "1", "--backup-every", "1h")
 	}
 	first, _ = d.startNodes("the secret of the second cluster")
-	s3Status(first, first.passwordFile(), "a backup of the empty cluster", func(b spec.Backup, _ string) bool { return b.Time != "" })
+	s3Status(first, first.passwordFile(), "a backup of the empty cluster",
+		func(b spec.Backup, _ string) bool { return b.Time != "" })
 	before := s.names("muster/", "")
 	lost := s.names("muster/", key)
 	if len(lost) < 3 {
@@ -252,11 +272,16 @@ func (s s3Server) loseAllDisks() {
 	if out := d.run(first, fetch); !strings.Contains(out, "fetched "+filepath.Base(lost[len(lost)-1])) {
 		t.Errorf("the newest of %v was not fetched:\n%s", lost, out)
 	}
-	if now := s.names("muster/", ""); !slices.Equal(now, before) || slices.ContainsFunc(slices.Concat(foreign, lost), func(name string) bool { return !slices.Contains(now, name) }) {
-		t.Errorf("before a change of leader the objects were %v, and are %v; all of %v and %v must stay", before, now, foreign, lost)
+	if now := s.names("muster/", ""); !slices.Equal(now, before) ||
+		slices.ContainsFunc(slices.Concat(foreign, lost), func(name string) bool {
+			return !slices.Contains(now, name)
+		}) {
+		t.Errorf("before a change of leader the objects were %v, and are %v; all of %v and %v must stay",
+			before, now, foreign, lost)
 	}
 	d.run(first, d.restore)
-	if out := d.run(first, asFormerAdministrator+"muster setting show round; muster setting set round after"); !strings.Contains(out, "rotated") {
+	if out := d.run(first, asFormerAdministrator+
+		"muster setting show round; muster setting set round after"); !strings.Contains(out, "rotated") {
 		t.Errorf("the restored setting is\n%s", out)
 	}
 	d.have("s3cret after", "web")
@@ -273,7 +298,8 @@ func (s s3Server) refusals(d *disaster, n *node, oldest, key string) {
 	fails := func(command, want string) {
 		t.Helper()
 		out, err := d.shell(n, "muster cluster snapshot "+command).CombinedOutput()
-		if _, absent := os.Stat(filepath.Join(d.dir, "refused")); err == nil || absent == nil || !strings.Contains(string(out), want) {
+		if _, absent := os.Stat(filepath.Join(d.dir, "refused")); err == nil ||
+			absent == nil || !strings.Contains(string(out), want) {
 			t.Errorf("%s: %v, %s; want %q", command, err, out, want)
 		}
 	}
@@ -290,5 +316,6 @@ func (s s3Server) refusals(d *disaster, n *node, oldest, key string) {
 	s.put("muster/muster-2996"+name[len("muster-YYYY"):], content)
 	fails("fetch refused --key-file /media/keys/muster.keys --passphrase-file passphrase", "is dated in the future")
 	s.put("muster/"+name, content[:len(content)-1])
-	fails(fmt.Sprintf("fetch refused %s --key-file /media/keys/muster.keys --passphrase-file passphrase", name), "cannot be restored")
+	fails(fmt.Sprintf("fetch refused %s --key-file /media/keys/muster.keys --passphrase-file passphrase", name),
+		"cannot be restored")
 }

@@ -9,8 +9,8 @@ import (
 	"github.com/muster-hq/muster/internal/poll"
 )
 
-// Snapshots are written at a short interval. The oldest are deleted, files of other nodes are kept, and the status shows
-// the latest.
+// Snapshots are written at a short interval. The oldest are deleted, files of other nodes are kept, and the status
+// shows the latest.
 func TestScheduledSnapshots(t *testing.T) {
 	t.Parallel()
 	n := newNode(t, "n1", "--snapshot-every", "100ms", "--snapshot-keep", "3")

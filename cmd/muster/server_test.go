@@ -31,16 +31,19 @@ func TestServerCreatesClusterInEmptyDirectory(t *testing.T) {
 		t.Error("the password is in the log")
 	}
 	st := n.status(n.passwordFile())
-	if st.Node != "n1" || st.Leader != "n1" || len(st.Members) != 1 || !st.Members[0].Voter || st.Members[0].State != "leader" || st.Tolerance != 0 {
+	if st.Node != "n1" || st.Leader != "n1" || len(st.Members) != 1 || !st.Members[0].Voter ||
+		st.Members[0].State != "leader" || st.Tolerance != 0 {
 		t.Errorf("the status is %+v", st)
 	}
-	if out := n.do(n.passwordFile(), "cluster", "status"); !strings.Contains(out, "n1") || !strings.Contains(out, "leader") {
+	if out := n.do(n.passwordFile(), "cluster", "status"); !strings.Contains(out, "n1") ||
+		!strings.Contains(out, "leader") {
 		t.Errorf("the table is\n%s", out)
 	}
 	if _, errs, code := muster(t, n.as(textFile(t, "pw", "wrong\n"), "cluster", "status")...); code != exitNotAllowed {
 		t.Errorf("a wrong password: status %d, %s", code, errs)
 	}
-	if _, errs, code := muster(t, n.as(n.passwordFile(), "cluster", "leave")...); code != exitConflict || !strings.Contains(errs, "only member") {
+	if _, errs, code := muster(t, n.as(n.passwordFile(), "cluster", "leave")...); code != exitConflict ||
+		!strings.Contains(errs, "only member") {
 		t.Errorf("the only member left: status %d, %s", code, errs)
 	}
 	second := begin(t, n.args...)
@@ -126,7 +129,10 @@ func TestThreeNodesJoin(t *testing.T) {
 	}
 	nodes[1].waitLogin(pw)
 	var st spec.ClusterStatus
-	poll.Until(t, "another leader", func() bool { st = nodes[1].status(pw); return st.Leader != "n1" })
+	poll.Until(t, "another leader", func() bool {
+		st = nodes[1].status(pw)
+		return st.Leader != "n1"
+	})
 	if st.Term <= term {
 		t.Errorf("after n1 stopped the status is %+v, the term was %d", st, term)
 	}
@@ -159,7 +165,8 @@ func testLeave(t *testing.T, n, stays *node, pw string) {
 		t.Errorf("the members are %+v", st.Members)
 	}
 	n.start()
-	if code := n.wait(); code != exitFailed || !strings.Contains(n.stderr.String(), "left its cluster at") || !strings.Contains(n.stderr.String(), "delete its directory") {
+	if code := n.wait(); code != exitFailed || !strings.Contains(n.stderr.String(), "left its cluster at") ||
+		!strings.Contains(n.stderr.String(), "delete its directory") {
 		t.Errorf("the directory of a node that left: status %d", code)
 	}
 }
@@ -206,7 +213,8 @@ func TestThreeNodesBootstrapTogether(t *testing.T) {
 }
 
 func TestBootstrapNeedsSecret(t *testing.T) {
-	n := newNode(t, "n1", "--bootstrap-expect", "3", "--join", "127.0.0.1:1", "--token-file", textFile(t, "secret", "\n")).start()
+	n := newNode(t, "n1", "--bootstrap-expect", "3", "--join", "127.0.0.1:1",
+		"--token-file", textFile(t, "secret", "\n")).start()
 	if code := n.wait(); code != exitFailed || !strings.Contains(n.stderr.String(), "is empty") {
 		t.Errorf("status %d, %s", code, n.stderr.String())
 	}
@@ -218,7 +226,8 @@ func TestBootstrapNeedsSecret(t *testing.T) {
 func TestServerWithConfigFileOnly(t *testing.T) {
 	p := testPorts(t, 4)
 	data := filepath.Join(t.TempDir(), "d")
-	file := textFile(t, "muster.yaml", "name: n1\ndata: "+data+"\nhttp: "+p[0]+"\ncluster: "+p[1]+"\ngossip: "+p[2]+"\nbus-listen: "+p[3]+"\nadvertise: 127.0.0.1\n")
+	file := textFile(t, "muster.yaml", "name: n1\ndata: "+data+"\nhttp: "+p[0]+"\ncluster: "+p[1]+"\ngossip: "+p[2]+
+		"\nbus-listen: "+p[3]+"\nadvertise: 127.0.0.1\n")
 	n := &node{t: t, name: "n1", data: data, http: p[0], args: []string{"server", "--config", file}}
 	n.start().waitLogin(n.passwordFile())
 }
@@ -226,7 +235,8 @@ func TestServerWithConfigFileOnly(t *testing.T) {
 // A node that waits for others answers requests.
 func TestNodeIsNotReadyDuringBootstrap(t *testing.T) {
 	secret := textFile(t, "secret", "a secret of the installation, the same everywhere\n")
-	n := newNode(t, "n1", "--bootstrap-expect", "3", "--join", "127.0.0.1:1,127.0.0.1:2,127.0.0.1:3", "--token-file", secret).start()
+	n := newNode(t, "n1", "--bootstrap-expect", "3", "--join",
+		"127.0.0.1:1,127.0.0.1:2,127.0.0.1:3", "--token-file", secret).start()
 	poll.Until(t, "a response", func() bool {
 		res, err := http.Get("http://" + n.http + "/readyz")
 		if err != nil {

@@ -9,8 +9,8 @@ import (
 	"github.com/muster-hq/muster/api/spec"
 )
 
-// A server that stops answers blocking queries first, and does not wait for their timeout. On a busy machine the request
-// may arrive after the server has closed its port; then the test tries again.
+// A server that stops answers blocking queries first, and does not wait for their timeout. On a busy machine the
+// request may arrive after the server has closed its port; then the test tries again.
 func TestShutdownAnswersBlockingQueries(t *testing.T) {
 	t.Parallel()
 	var err error
@@ -49,7 +49,8 @@ func stopDuringQuery(t *testing.T) error {
 	done := make(chan error, 1)
 	start := time.Now()
 	go func() {
-		resp, err := get(fmt.Sprintf("/users/?wait=5m&index=%s-%s", resp.Header.Get(spec.HeaderEpoch), resp.Header.Get(spec.HeaderIndex)))
+		resp, err := get(fmt.Sprintf("/users/?wait=5m&index=%s-%s",
+			resp.Header.Get(spec.HeaderEpoch), resp.Header.Get(spec.HeaderIndex)))
 		if err == nil && resp.StatusCode != 200 {
 			err = fmt.Errorf("answered %s", resp.Status)
 		}

@@ -68,8 +68,10 @@ func TestDevSimulates(t *testing.T) {
 	class := "com.guardis.cortex.server.driver.AmazonEc2Driver"
 	m.must("platforms.create", map[string]any{"name": "cloud", "driver": map[string]any{"className": class}}, nil)
 	m.must("applications.create", map[string]any{
-		"name": "web", "packages": []any{map[string]any{"name": "nginx"}}, "services": []any{map[string]any{"name": "nginx", "enabled": true}},
-		"files": []any{map[string]any{"name": "motd", "path": "/etc/motd", "mode": "644"}},
+		"name":     "web",
+		"packages": []any{map[string]any{"name": "nginx"}},
+		"services": []any{map[string]any{"name": "nginx", "enabled": true}},
+		"files":    []any{map[string]any{"name": "motd", "path": "/etc/motd", "mode": "644"}},
 	}, nil)
 	m.must("hosts.create", map[string]any{"name": m.host, "platform": "cloud", "applications": []string{"web"}}, nil)
 	var i model.Instance
@@ -141,7 +143,8 @@ func (m *machineTest) commands(info devInfo) {
 		m.t.Errorf("machine sensor prints %s", out)
 	}
 	do("host", "create", "h2", "--platform", "cloud")
-	if out := do("machine", "provision", "h2", "--dry-run"); !strings.HasPrefix(out, "Nothing was done.\n") || !strings.Contains(out, "machine would be created: 1\n") {
+	if out := do("machine", "provision", "h2", "--dry-run"); !strings.HasPrefix(out, "Nothing was done.\n") ||
+		!strings.Contains(out, "machine would be created: 1\n") {
 		m.t.Errorf("machine provision --dry-run prints %s", out)
 	}
 	if out := do("host", "show", "h2"); !strings.Contains(out, "not-provisioned") {
@@ -157,7 +160,8 @@ func (m *machineTest) commands(info devInfo) {
 		m.t.Errorf("machine vnc prints %s", out)
 	}
 	do("machine", "lock", "h2")
-	_, errs, code := muster(m.t, n.as(info.Admin.PasswordFile, "machine", "off", "h2", "-O", info.Organization, "-E", info.Environment)...)
+	_, errs, code := muster(m.t,
+		n.as(info.Admin.PasswordFile, "machine", "off", "h2", "-O", info.Organization, "-E", info.Environment)...)
 	if code != exitConflict || !strings.Contains(errs, "locked") {
 		m.t.Errorf("a locked machine is turned off: %d %s", code, errs)
 	}
@@ -175,13 +179,16 @@ func (m *machineTest) commands(info devInfo) {
 	if out := org("job", "list", "-o", "name"); out != "night\n" {
 		m.t.Errorf("job list prints %s", out)
 	}
-	_, errs, code = muster(m.t, n.as(info.Admin.PasswordFile, "machine", "fetch", "h2", "/etc/motd", "-O", info.Organization, "-E", info.Environment)...)
+	_, errs, code = muster(m.t, n.as(info.Admin.PasswordFile, "machine", "fetch", "h2", "/etc/motd",
+		"-O", info.Organization, "-E", info.Environment)...)
 	if code != exitConflict || !strings.Contains(errs, "is down since") {
 		m.t.Errorf("a file of a machine that is off: %d %s", code, errs)
 	}
 	do("machine", "start", "h2", "--wait")
 	do("machine", "destroy", "h2")
-	poll.Until(m.t, "the machine to be destroyed", func() bool { return org("machine", "operation", "list", "-o", "name") == "" })
+	poll.Until(m.t, "the machine to be destroyed", func() bool {
+		return org("machine", "operation", "list", "-o", "name") == ""
+	})
 	do("machine", "provision", "h2", "--property", "ip.eth0=192.0.2.7", "--wait")
 	if out := do("machine", "show", "h2", "-o", "json"); !strings.Contains(out, "192.0.2.7") {
 		m.t.Errorf("a machine that was attached: %s", out)
@@ -208,7 +215,8 @@ func (m *machineTest) powers() {
 	if err := m.call("host.instance.start", nil, nil); model.CodeOf(err) != model.Conflict {
 		m.t.Errorf("a running machine is started: %v", err)
 	}
-	m.must("applications.create", map[string]any{"name": "bad", "packages": []any{map[string]any{"name": "no-such-package"}}}, nil)
+	m.must("applications.create",
+		map[string]any{"name": "bad", "packages": []any{map[string]any{"name": "no-such-package"}}}, nil)
 	m.must("host.applications.create", map[string]any{"application": "bad"}, nil)
 	m.becomes(model.HostError, model.InstanceRunning, model.SynapseUp)
 	m.at["app"] = "bad"

@@ -30,7 +30,9 @@ func TestTemplateRender(t *testing.T) {
 		status      int
 	}{
 		{"text", "", []string{"--template", good, "--data", data}, "port=3306\na;b;", "", 0},
-		{"marks", "", []string{"--template", marked, "--data", data, "--start", "##", "--end", "##"}, "3306 ${HOME}\n", "", 0},
+		{"marks", "", []string{
+			"--template", marked, "--data", data, "--start", "##", "--end", "##",
+		}, "3306 ${HOME}\n", "", 0},
 		{"template on stdin", "${port}", []string{"--template", "-", "--data", data}, "3306", "", 0},
 		{"data on stdin", `{"port": 1, "l": []}`, []string{"--template", good, "--data", "-"}, "port=1\n", "", 0},
 		{"missing", "", []string{"--template", bad, "--data", data}, "", "line 3, column 5: the variable nope is missing", 1},
@@ -38,7 +40,9 @@ func TestTemplateRender(t *testing.T) {
 		{"data is no JSON", "", []string{"--template", good, "--data", noJSON}, "", "line 2, column 7: ", 1},
 		{"data is a list", "[]", []string{"--template", good, "--data", "-"}, "", "must be a JSON object", 1},
 		{"one mark", "", []string{"--template", good, "--data", data, "--start", "##"}, "", "both delimiters", 1},
-		{"mark like a tag", "", []string{"--template", good, "--data", data, "--start", "<#x", "--end", ">"}, "", "may not begin with", 1},
+		{"mark like a tag", "", []string{
+			"--template", good, "--data", data, "--start", "<#x", "--end", ">",
+		}, "", "may not begin with", 1},
 		{"empty mark", "", []string{"--template", good, "--data", data, "--start", "", "--end", "}"}, "", "is empty", 64},
 		{"no data", "", []string{"--template", good}, "", "--data", 64},
 		{"both on stdin", "", []string{"--template", "-", "--data", "-"}, "", "only one", 64},
@@ -47,9 +51,11 @@ func TestTemplateRender(t *testing.T) {
 	for _, c := range cases {
 		t.Run(c.name, func(t *testing.T) {
 			var out, errs bytes.Buffer
-			status := execute(t.Context(), append([]string{"template", "render"}, c.args...), strings.NewReader(c.stdin), &out, &errs)
+			status := execute(t.Context(), append([]string{"template", "render"}, c.args...),
+				strings.NewReader(c.stdin), &out, &errs)
 			if status != c.status || out.String() != c.out || !strings.Contains(errs.String(), c.errs) {
-				t.Errorf("status %d, stdout %q, stderr %q; want %d, %q, %q", status, out.String(), errs.String(), c.status, c.out, c.errs)
+				t.Errorf("status %d, stdout %q, stderr %q; want %d, %q, %q",
+					status, out.String(), errs.String(), c.status, c.out, c.errs)
 			}
 			if c.status == 1 && strings.Count(errs.String(), "\n") != 1 {
 				t.Errorf("stderr %q is not one line", errs.String())

@@ -40,13 +40,26 @@ func TestTutorial(t *testing.T) {
 	if testing.Short() {
 		t.Skip("-short: starts a process for each command of the pages")
 	}
-	t.Run("tutorial", func(t *testing.T) { t.Parallel(); runPage(t, "docs/tutorial/first-steps.md", 9) })
-	t.Run("applications", func(t *testing.T) { t.Parallel(); runPage(t, "docs/how-to/applications.md", 5) })
-	t.Run("templates", func(t *testing.T) { t.Parallel(); runPage(t, "docs/reference/templates.md", 5) })
-	t.Run("examples", func(t *testing.T) { t.Parallel(); runPage(t, "examples/README.md", 1) })
+	t.Run("tutorial", func(t *testing.T) {
+		t.Parallel()
+		runPage(t, "docs/tutorial/first-steps.md", 9)
+	})
+	t.Run("applications", func(t *testing.T) {
+		t.Parallel()
+		runPage(t, "docs/how-to/applications.md", 5)
+	})
+	t.Run("templates", func(t *testing.T) {
+		t.Parallel()
+		runPage(t, "docs/reference/templates.md", 5)
+	})
+	t.Run("examples", func(t *testing.T) {
+		t.Parallel()
+		runPage(t, "examples/README.md", 1)
+	})
 }
 
-// runPage runs the commands of a page, which has at least least blocks of them, in a directory beside simulated machines.
+// runPage runs the commands of a page, which has at least least blocks of them, in a directory beside simulated
+// machines.
 func runPage(t *testing.T, page string, least int) {
 	all := steps(t, page)
 	if len(all) < least {
@@ -66,7 +79,8 @@ func runPage(t *testing.T, page string, least int) {
 	}
 }
 
-// The README's example is its only block with output, and follows the agent's line that muster dev prints. Its last command is repeated until the drift is reported.
+// The README's example is its only block with output, and follows the agent's line that muster dev prints. Its last
+// command is repeated until the drift is reported.
 func TestReadmeExamplePrintsWhatIsShown(t *testing.T) {
 	t.Parallel()
 	if words := len(strings.Fields(mustRead(t, filepath.Join(repository, "README.md")))); words > 500 {
@@ -116,8 +130,8 @@ func TestExamplePlatformHasTheTemplatesOfItsDriver(t *testing.T) {
 	}
 }
 
-// devShell starts muster dev --simulate. It returns a function that runs commands beside it and a copy of examples, and returns their
-// output.
+// devShell starts muster dev --simulate. It returns a function that runs commands beside it and a copy of examples, and
+// returns their output.
 func devShell(t *testing.T) func(commands string) string {
 	shell, _ := devShellWith(t, "--simulate")
 	return shell
@@ -131,8 +145,10 @@ func devShellWith(t *testing.T, flags ...string) (run func(commands string) stri
 		t.Fatal(err)
 	}
 	dev, info := startDev(t, filepath.Join(dir, "muster-dev"), append(flags, "--http", testPorts(t, 1)[0])...)
-	env := append(os.Environ(), "PATH="+filepath.Dir(bin)+":"+os.Getenv("PATH"), "HOME="+dir, "MUSTER_API="+info.API, "MUSTER_USER="+info.Admin.Username,
-		"MUSTER_PASSWORD_FILE="+info.Admin.PasswordFile, "MUSTER_ORGANIZATION="+info.Organization, "MUSTER_ENVIRONMENT="+info.Environment)
+	env := append(os.Environ(), "PATH="+filepath.Dir(bin)+":"+os.Getenv("PATH"), "HOME="+dir,
+		"MUSTER_API="+info.API, "MUSTER_USER="+info.Admin.Username,
+		"MUSTER_PASSWORD_FILE="+info.Admin.PasswordFile, "MUSTER_ORGANIZATION="+info.Organization,
+		"MUSTER_ENVIRONMENT="+info.Environment)
 	return func(commands string) string {
 		t.Helper()
 		shell := exec.CommandContext(t.Context(), "bash", "-e", "-o", "pipefail", "-c", commands)

@@ -59,7 +59,9 @@ func TestWatcherProcess(t *testing.T) {
 func watchOne(addr, token, index string, i int, sent func()) (string, error) {
 	conn, err := net.Dial("tcp", addr)
 	if err == nil {
-		_, err = fmt.Fprintf(conn, "GET /api/organizations/acme/settings/k%d?wait=5m&index=%s HTTP/1.1\r\nHost: x\r\n%s: %s\r\n\r\n", i, index, spec.HeaderAppKey, token)
+		_, err = fmt.Fprintf(conn,
+			"GET /api/organizations/acme/settings/k%d?wait=5m&index=%s HTTP/1.1\r\nHost: x\r\n%s: %s\r\n\r\n",
+			i, index, spec.HeaderAppKey, token)
 	}
 	sent()
 	if err != nil {
@@ -92,8 +94,8 @@ func (s *countingStore) Local() *state.View {
 	return s.Node.Local()
 }
 
-// Another process sends 10,000 blocking queries to one node of three. A write wakes only the query that waits for it, and
-// commits continue.
+// Another process sends 10,000 blocking queries to one node of three. A write wakes only the query that waits for it,
+// and commits continue.
 func TestTenThousandWatchers(t *testing.T) {
 	var files syscall.Rlimit
 	if err := syscall.Getrlimit(syscall.RLIMIT_NOFILE, &files); err != nil || files.Cur < uint64(watchers)+2000 {
@@ -107,7 +109,11 @@ func TestTenThousandWatchers(t *testing.T) {
 	admin := r.client(0)
 	must(t, admin.Call(ctx, client.Op{Name: "organizations.create", Body: map[string]any{"name": "acme"}}, nil))
 	var key model.ApplicationKey
-	must(t, admin.Call(ctx, client.Op{Name: "applicationkeys.create", Params: map[string]string{"org": "acme"}, Body: map[string]any{"name": "w", "method": "TOKEN", "group": "readonly"}}, &key))
+	must(t, admin.Call(ctx, client.Op{
+		Name:   "applicationkeys.create",
+		Params: map[string]string{"org": "acme"},
+		Body:   map[string]any{"name": "w", "method": "TOKEN", "group": "readonly"},
+	}, &key))
 	node := r.nodes.Leader()
 	for from := 0; from < watchers; from += 250 {
 		must(t, node.Update(ctx, func(tx *state.Tx) error { return putSettings(tx, from, from+250) }))
@@ -128,8 +134,11 @@ func TestTenThousandWatchers(t *testing.T) {
 	t.Cleanup(func() { _ = server.Close() })
 
 	before := inUse()
-	woke := startWatchers(t, ln.Addr().String(), key.Token, fmt.Sprintf("%d-%d", node.Local().Epoch(), node.Local().Index()), strconv.Itoa(watchers))
-	poll.Until(t, "all to wait", func() bool { return waiting.Load() == int64(watchers) && store.views.Load() == int64(watchers) })
+	woke := startWatchers(t, ln.Addr().String(), key.Token,
+		fmt.Sprintf("%d-%d", node.Local().Epoch(), node.Local().Index()), strconv.Itoa(watchers))
+	poll.Until(t, "all to wait", func() bool {
+		return waiting.Load() == int64(watchers) && store.views.Load() == int64(watchers)
+	})
 	t.Logf("%d watchers take %.1f KiB each", watchers, float64(inUse()-before)/float64(watchers)/1024)
 
 	for i := range 5 {

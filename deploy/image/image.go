@@ -1,4 +1,5 @@
-// Package image writes Muster's container image. It needs no container runtime, and the same input gives the same bytes.
+// Package image writes Muster's container image. It needs no container runtime, and the same input gives the same
+// bytes.
 package image
 
 import (
@@ -59,11 +60,19 @@ func Write(w io.Writer, c Config) error {
 	}
 	configName := fmt.Sprintf("%x.json", sha256.Sum256(config))
 	layerName := digest + ".tar"
-	manifest, err := json.Marshal([]any{map[string]any{"Config": configName, "RepoTags": []string{Name(c.Version)}, "Layers": []string{layerName}}})
+	manifest, err := json.Marshal([]any{map[string]any{
+		"Config":   configName,
+		"RepoTags": []string{Name(c.Version)},
+		"Layers":   []string{layerName},
+	}})
 	if err != nil {
 		return err
 	}
-	return writeTar(w, []entry{{"manifest.json", 0o644, 0, manifest}, {configName, 0o644, 0, config}, {layerName, 0o644, 0, layer.Bytes()}}, c.Created)
+	return writeTar(w, []entry{
+		{"manifest.json", 0o644, 0, manifest},
+		{configName, 0o644, 0, config},
+		{layerName, 0o644, 0, layer.Bytes()},
+	}, c.Created)
 }
 
 // describe returns the OCI configuration of an image with one layer.
@@ -71,7 +80,9 @@ func (c Config) describe(layerDigest string) map[string]any {
 	created := c.Created.UTC().Format(time.RFC3339)
 	none := struct{}{}
 	return map[string]any{
-		"os": "linux", "architecture": c.Arch, "created": created,
+		"os":           "linux",
+		"architecture": c.Arch,
+		"created":      created,
 		"config": map[string]any{
 			"User":         fmt.Sprintf("%d:%d", user, user),
 			"Entrypoint":   []string{"/usr/bin/muster"},
@@ -80,7 +91,10 @@ func (c Config) describe(layerDigest string) map[string]any {
 			"WorkingDir":   "/",
 			"Volumes":      map[string]any{"/var/lib/muster": none},
 			"ExposedPorts": map[string]any{"8000/tcp": none, "5671/tcp": none},
-			"Labels":       map[string]string{"org.opencontainers.image.title": "Muster", "org.opencontainers.image.version": c.Version},
+			"Labels": map[string]string{
+				"org.opencontainers.image.title":   "Muster",
+				"org.opencontainers.image.version": c.Version,
+			},
 		},
 		"rootfs":  map[string]any{"type": "layers", "diff_ids": []string{"sha256:" + layerDigest}},
 		"history": []any{map[string]string{"created": created, "created_by": "deploy/image/build"}},
@@ -101,7 +115,8 @@ func (c Config) files() ([]entry, error) {
 		return nil, fmt.Errorf("the agent's packages are missing, which make packages writes to dist/agent: %w", err)
 	}
 	var all []entry
-	for dir := range strings.FieldsSeq("etc/ etc/ssl/ etc/ssl/certs/ usr/ usr/bin/ usr/share/ usr/share/muster/ usr/share/muster/agent/ var/ var/lib/") {
+	for dir := range strings.FieldsSeq(
+		"etc/ etc/ssl/ etc/ssl/certs/ usr/ usr/bin/ usr/share/ usr/share/muster/ usr/share/muster/agent/ var/ var/lib/") {
 		all = append(all, entry{name: dir, mode: 0o755})
 	}
 	all = append(all,
@@ -128,7 +143,12 @@ func (c Config) files() ([]entry, error) {
 
 // readCAs reads c.CAs, or else the first bundle that this machine has.
 func (c Config) readCAs() ([]byte, error) {
-	paths := []string{"/etc/ssl/certs/ca-certificates.crt", "/etc/pki/tls/certs/ca-bundle.crt", "/etc/ssl/ca-bundle.pem", "/etc/ssl/cert.pem"}
+	paths := []string{
+		"/etc/ssl/certs/ca-certificates.crt",
+		"/etc/pki/tls/certs/ca-bundle.crt",
+		"/etc/ssl/ca-bundle.pem",
+		"/etc/ssl/cert.pem",
+	}
 	if c.CAs != "" {
 		paths = []string{c.CAs}
 	}
@@ -150,7 +170,14 @@ func writeTar(w io.Writer, entries []entry, modified time.Time) error {
 	archive := tar.NewWriter(w)
 	for _, e := range entries {
 		// The writer takes a name that ends in a slash for a directory.
-		header := &tar.Header{Name: e.name, Mode: e.mode, Uid: e.owner, Gid: e.owner, Size: int64(len(e.content)), ModTime: modified}
+		header := &tar.Header{
+			Name:    e.name,
+			Mode:    e.mode,
+			Uid:     e.owner,
+			Gid:     e.owner,
+			Size:    int64(len(e.content)),
+			ModTime: modified,
+		}
 		if err := archive.WriteHeader(header); err != nil {
 			return fmt.Errorf("write %s: %w", e.name, err)
 		}

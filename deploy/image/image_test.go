@@ -18,13 +18,23 @@ func input(t *testing.T, mode os.FileMode) Config {
 	dir := t.TempDir()
 	agent := t.TempDir()
 	for path, text := range map[string]string{
-		dir + "/muster": "program", dir + "/cas": "-----BEGIN CERTIFICATE-----\n", agent + "/SHA256SUMS": "sums", agent + "/agent.deb": "package",
+		dir + "/muster":       "program",
+		dir + "/cas":          "-----BEGIN CERTIFICATE-----\n",
+		agent + "/SHA256SUMS": "sums",
+		agent + "/agent.deb":  "package",
 	} {
 		if err := os.WriteFile(path, []byte(text), mode); err != nil {
 			t.Fatal(err)
 		}
 	}
-	return Config{Version: "1.2.0+3", Arch: "arm64", Muster: dir + "/muster", CAs: dir + "/cas", Agent: agent, Created: time.Unix(1700000000, 0)}
+	return Config{
+		Version: "1.2.0+3",
+		Arch:    "arm64",
+		Muster:  dir + "/muster",
+		CAs:     dir + "/cas",
+		Agent:   agent,
+		Created: time.Unix(1700000000, 0),
+	}
 }
 
 func build(t *testing.T, c Config) []byte {
@@ -46,7 +56,12 @@ func TestSameContentGivesSameArchive(t *testing.T) {
 
 func TestUserOwnsOnlyTheDataDirectory(t *testing.T) {
 	archive := build(t, input(t, 0o600))
-	for _, want := range []string{`"RepoTags":["muster:1.2.0_3"]`, `"User":"65532:65532"`, `"architecture":"arm64"`, "usr/share/muster/agent/agent.deb"} {
+	for _, want := range []string{
+		`"RepoTags":["muster:1.2.0_3"]`,
+		`"User":"65532:65532"`,
+		`"architecture":"arm64"`,
+		"usr/share/muster/agent/agent.deb",
+	} {
 		if !bytes.Contains(archive, []byte(want)) {
 			t.Errorf("the archive lacks %s", want)
 		}

@@ -32,12 +32,27 @@ func testPermissions(t *testing.T, b *broker) {
 			_, err := ch.QueueDeclarePassive(mine, true, false, false, false, nil)
 			return err
 		}, true},
-		{"get from own queue", func(ch *amqp.Channel) error { _, _, err := ch.Get(mine, true); return err }, true},
+		{"get from own queue", func(ch *amqp.Channel) error {
+			_, _, err := ch.Get(mine, true)
+			return err
+		}, true},
 		{"consume another agent's queue", func(ch *amqp.Channel) error { return consumeRaw(ch, others) }, false},
-		{"get from another agent's queue", func(ch *amqp.Channel) error { _, _, err := ch.Get(others, true); return err }, false},
-		{"purge another agent's queue", func(ch *amqp.Channel) error { _, err := ch.QueuePurge(others, false); return err }, false},
-		{"delete another agent's queue", func(ch *amqp.Channel) error { _, err := ch.QueueDelete(others, false, false, false); return err }, false},
-		{"delete own queue", func(ch *amqp.Channel) error { _, err := ch.QueueDelete(mine, false, false, false); return err }, false},
+		{"get from another agent's queue", func(ch *amqp.Channel) error {
+			_, _, err := ch.Get(others, true)
+			return err
+		}, false},
+		{"purge another agent's queue", func(ch *amqp.Channel) error {
+			_, err := ch.QueuePurge(others, false)
+			return err
+		}, false},
+		{"delete another agent's queue", func(ch *amqp.Channel) error {
+			_, err := ch.QueueDelete(others, false, false, false)
+			return err
+		}, false},
+		{"delete own queue", func(ch *amqp.Channel) error {
+			_, err := ch.QueueDelete(mine, false, false, false)
+			return err
+		}, false},
 		{"declare a queue", func(ch *amqp.Channel) error {
 			_, err := ch.QueueDeclare("perm1.other", false, false, false, false, nil)
 			return err
@@ -53,11 +68,15 @@ func testPermissions(t *testing.T, b *broker) {
 		{"bind own queue to another agent's orders", func(ch *amqp.Channel) error {
 			return ch.QueueBind(mine, other.id, bus.ExchangeOrders, false, nil)
 		}, false},
-		{"unbind own queue", func(ch *amqp.Channel) error { return ch.QueueUnbind(mine, me.id, bus.ExchangeOrders, nil) }, false},
+		{"unbind own queue", func(ch *amqp.Channel) error {
+			return ch.QueueUnbind(mine, me.id, bus.ExchangeOrders, nil)
+		}, false},
 		{"declare an exchange", func(ch *amqp.Channel) error {
 			return ch.ExchangeDeclare("perm1.x", "direct", false, false, false, false, nil)
 		}, false},
-		{"delete an exchange", func(ch *amqp.Channel) error { return ch.ExchangeDelete(bus.ExchangeOrders, false, false) }, false},
+		{"delete an exchange", func(ch *amqp.Channel) error {
+			return ch.ExchangeDelete(bus.ExchangeOrders, false, false)
+		}, false},
 		{"consume the replies", func(ch *amqp.Channel) error { return consumeRaw(ch, bus.QueueReplies) }, false},
 	} {
 		t.Run(c.name, func(t *testing.T) {

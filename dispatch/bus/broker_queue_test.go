@@ -25,7 +25,8 @@ func queue(t *testing.T, ch *amqp.Channel, args amqp.Table) string {
 func publish(t *testing.T, ch *amqp.Channel, exchange, key string, bodies ...string) {
 	t.Helper()
 	for _, body := range bodies {
-		c, err := ch.PublishWithDeferredConfirmWithContext(t.Context(), exchange, key, false, false, amqp.Publishing{Body: []byte(body)})
+		c, err := ch.PublishWithDeferredConfirmWithContext(t.Context(), exchange, key, false,
+			false, amqp.Publishing{Body: []byte(body)})
 		must(t, err)
 		if c != nil {
 			c.Wait()
@@ -175,7 +176,8 @@ func testDeclaring(t *testing.T, b *broker) {
 			return err
 		}},
 		{"other arguments", 406, func(ch *amqp.Channel) error {
-			_, err := ch.QueueDeclare("decl.q", true, false, false, false, amqp.Table{"x-max-length": int64(6), "x-message-ttl": int32(60000)})
+			_, err := ch.QueueDeclare("decl.q", true, false, false, false,
+				amqp.Table{"x-max-length": int64(6), "x-message-ttl": int32(60000)})
 			return err
 		}},
 		{"a bad argument", 406, func(ch *amqp.Channel) error {
@@ -196,11 +198,18 @@ func testDeclaring(t *testing.T, b *broker) {
 		{"passive exchange, not there", 404, func(ch *amqp.Channel) error {
 			return ch.ExchangeDeclarePassive("decl.none", "direct", true, false, false, false, nil)
 		}},
-		{"bind to nothing", 404, func(ch *amqp.Channel) error { return ch.QueueBind("decl.q", "k", "decl.none", false, nil) }},
+		{"bind to nothing", 404, func(ch *amqp.Channel) error {
+			return ch.QueueBind("decl.q", "k", "decl.none", false, nil)
+		}},
 		{"bind nothing", 404, func(ch *amqp.Channel) error { return ch.QueueBind("decl.none", "k", "decl.x", false, nil) }},
-		{"bind to the default exchange", 403, func(ch *amqp.Channel) error { return ch.QueueBind("decl.q", "k", "", false, nil) }},
+		{"bind to the default exchange", 403, func(ch *amqp.Channel) error {
+			return ch.QueueBind("decl.q", "k", "", false, nil)
+		}},
 		{"consume nothing", 404, func(ch *amqp.Channel) error { return consumeRaw(ch, "decl.none") }},
-		{"delete nothing", 0, func(ch *amqp.Channel) error { _, err := ch.QueueDelete("decl.none", false, false, false); return err }},
+		{"delete nothing", 0, func(ch *amqp.Channel) error {
+			_, err := ch.QueueDelete("decl.none", false, false, false)
+			return err
+		}},
 	} {
 		t.Run(c.name, func(t *testing.T) {
 			err := c.do(rawChannel(t, conn))
@@ -230,7 +239,8 @@ func testBounds(t *testing.T, b *broker) {
 		return info.Messages == 0
 	})
 	q = queue(t, ch, nil)
-	c, err := ch.PublishWithDeferredConfirmWithContext(t.Context(), "", q, false, false, amqp.Publishing{Expiration: "50", Body: []byte("x")})
+	c, err := ch.PublishWithDeferredConfirmWithContext(t.Context(), "", q, false, false,
+		amqp.Publishing{Expiration: "50", Body: []byte("x")})
 	must(t, err)
 	c.Wait()
 	publish(t, ch, "", q, "stays")
@@ -345,10 +355,29 @@ func testProperties(t *testing.T, b *broker) {
 	ch := confirming(t, b)
 	q := queue(t, ch, nil)
 	want := amqp.Publishing{
-		ContentType: "text/plain", ContentEncoding: "utf-8", DeliveryMode: 2, Priority: 3, CorrelationId: "c",
-		ReplyTo: "r", Expiration: "60000", MessageId: "m", Timestamp: time.Unix(1900000000, 0), Type: "t", AppId: "a",
-		Headers: amqp.Table{"s": "text", "n": int32(-5), "l": int64(1) << 40, "b": true, "d": 1.5, "t": time.Unix(5, 0),
-			"table": amqp.Table{"x": nil}, "list": []any{"a", int32(1)}, "raw": []byte{1}, "dec": amqp.Decimal{Scale: 1, Value: 2}},
+		ContentType:     "text/plain",
+		ContentEncoding: "utf-8",
+		DeliveryMode:    2,
+		Priority:        3,
+		CorrelationId:   "c",
+		ReplyTo:         "r",
+		Expiration:      "60000",
+		MessageId:       "m",
+		Timestamp:       time.Unix(1900000000, 0),
+		Type:            "t",
+		AppId:           "a",
+		Headers: amqp.Table{
+			"s":     "text",
+			"n":     int32(-5),
+			"l":     int64(1) << 40,
+			"b":     true,
+			"d":     1.5,
+			"t":     time.Unix(5, 0),
+			"table": amqp.Table{"x": nil},
+			"list":  []any{"a", int32(1)},
+			"raw":   []byte{1},
+			"dec":   amqp.Decimal{Scale: 1, Value: 2},
+		},
 		Body: []byte("body"),
 	}
 	must(t, ch.PublishWithContext(t.Context(), "", q, false, false, want))
@@ -361,9 +390,19 @@ func testProperties(t *testing.T, b *broker) {
 		return ok
 	})
 	got := amqp.Publishing{
-		ContentType: d.ContentType, ContentEncoding: d.ContentEncoding, DeliveryMode: d.DeliveryMode, Priority: d.Priority,
-		CorrelationId: d.CorrelationId, ReplyTo: d.ReplyTo, Expiration: d.Expiration, MessageId: d.MessageId,
-		Timestamp: d.Timestamp, Type: d.Type, AppId: d.AppId, Headers: d.Headers, Body: d.Body,
+		ContentType:     d.ContentType,
+		ContentEncoding: d.ContentEncoding,
+		DeliveryMode:    d.DeliveryMode,
+		Priority:        d.Priority,
+		CorrelationId:   d.CorrelationId,
+		ReplyTo:         d.ReplyTo,
+		Expiration:      d.Expiration,
+		MessageId:       d.MessageId,
+		Timestamp:       d.Timestamp,
+		Type:            d.Type,
+		AppId:           d.AppId,
+		Headers:         d.Headers,
+		Body:            d.Body,
 	}
 	if !reflect.DeepEqual(got, want) {
 		t.Errorf("got  %+v\nsent %+v", got, want)

@@ -287,7 +287,8 @@ func testOrders(t *testing.T, b *broker) {
 	}
 }
 
-// testAcksWhileConsumerEnds checks that the connection survives acknowledgements that race with the end of their consumer.
+// testAcksWhileConsumerEnds checks that the connection survives acknowledgements that race with the end of their
+// consumer.
 func testAcksWhileConsumerEnds(t *testing.T, b *broker) {
 	o := b.orchestrator(t)
 	a := b.newAgent(t, "ending1")
@@ -425,7 +426,8 @@ func testConcurrent(t *testing.T, b *broker) {
 				} else {
 					slots <- struct{}{}
 				}
-				if err := o.Publish(t.Context(), bus.ExchangeOrders, key, true, fmt.Appendf(nil, "%d-%d", p, i)); !errors.Is(err, want) {
+				if err := o.Publish(t.Context(), bus.ExchangeOrders, key, true,
+					fmt.Appendf(nil, "%d-%d", p, i)); !errors.Is(err, want) {
 					t.Errorf("publish %d-%d: %v, want %v", p, i, err, want)
 				}
 			}
@@ -447,8 +449,10 @@ func testConcurrent(t *testing.T, b *broker) {
 func testSupervised(t *testing.T, b *broker) {
 	a := b.newAgent(t, "super1")
 	c, err := bus.New(bus.Config{
-		URLs: []string{"amqp://127.0.0.1:1", b.agentURL}, Login: a.login, // the first URL has no server
-		MinBackoff: time.Millisecond, MaxBackoff: 100 * time.Millisecond,
+		URLs:       []string{"amqp://127.0.0.1:1", b.agentURL},
+		Login:      a.login, // the first URL has no server
+		MinBackoff: time.Millisecond,
+		MaxBackoff: 100 * time.Millisecond,
 	})
 	must(t, err)
 	sessions := make(chan *bus.Session, 100)
@@ -463,7 +467,10 @@ func testSupervised(t *testing.T, b *broker) {
 	}()
 	first := receive(t, sessions)
 	if b.rabbit { // its list of connections lags behind
-		poll.Until(t, "closed", func() bool { b.disconnect(t, a.user); return first.Err() != nil })
+		poll.Until(t, "closed", func() bool {
+			b.disconnect(t, a.user)
+			return first.Err() != nil
+		})
 	} else {
 		b.disconnect(t, a.user)
 	}

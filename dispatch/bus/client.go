@@ -25,8 +25,8 @@ type Config struct {
 	Login func(ctx context.Context) (user, password string, err error)
 	// Refused is called after each refused login. If it returns an error, Run ends with it. Nil does nothing.
 	Refused func(ctx context.Context) error
-	// Untrusted is called when a round of attempts has failed, and the certificate of a broker was not trusted. If it returns an
-	// error, Run ends with it. Nil does nothing.
+	// Untrusted is called when a round of attempts has failed, and the certificate of a broker was not trusted. If it
+	// returns an error, Run ends with it. Nil does nothing.
 	Untrusted func(ctx context.Context) error
 	// Failed is called with the cause after each failed attempt, and when a connection was lost. Nil does nothing.
 	Failed func(err error)
@@ -172,7 +172,8 @@ func (c *Conn) Run(ctx context.Context, session func(ctx context.Context, s *Ses
 			var lost bool
 			lost, err = c.runSession(ctx, s, session)
 			var stop *stopError
-			// A session that gives up on an open connection, as on a broker that is late or lacks its queue, is a failed attempt.
+			// A session that gives up on an open connection, as on a broker that is late or lacks its queue, is a failed
+			// attempt.
 			switch lasted := time.Since(start); {
 			case err == nil:
 				return nil
@@ -198,7 +199,8 @@ func (c *Conn) Run(ctx context.Context, session func(ctx context.Context, s *Ses
 		wait := pause.next()
 		log := c.log
 		if IsRefused(err) {
-			log = log.With("hint", "the broker does not know this agent or token (yet), or this machine's clock is wrong by hours; if its host was forgotten, give the agent a new enrollment token")
+			log = log.With("hint", "the broker does not know this agent or token (yet), or this machine's clock is wrong by "+
+				"hours; if its host was forgotten, give the agent a new enrollment token")
 			if c.cfg.Refused != nil {
 				if err := c.cfg.Refused(ctx); err != nil {
 					return err
@@ -218,7 +220,9 @@ const stableAfter = 2
 
 // runSession calls session with a context that ends with the connection, then closes the connection. lost is true if
 // the connection had ended before.
-func (c *Conn) runSession(ctx context.Context, s *Session, session func(context.Context, *Session) error) (lost bool, err error) {
+func (c *Conn) runSession(
+	ctx context.Context, s *Session, session func(context.Context, *Session) error,
+) (lost bool, err error) {
 	ctx, cancel := context.WithCancelCause(ctx)
 	defer cancel(nil)
 	stop := make(chan struct{})
@@ -317,7 +321,8 @@ func (c *Conn) startTLS(ctx context.Context, conn net.Conn, e endpoint) (net.Con
 	t := tls.Client(conn, cfg)
 	if err := t.HandshakeContext(ctx); err != nil {
 		_ = conn.Close() // the handshake's error is returned
-		if alert := (*net.OpError)(nil); errors.As(err, &alert) && alert.Op == "remote error" && alert.Err.Error() == alertInternal.Error() {
+		if alert := (*net.OpError)(nil); errors.As(err, &alert) && alert.Op == "remote error" &&
+			alert.Err.Error() == alertInternal.Error() {
 			return nil, fmt.Errorf("%w (%w)", errBusy, err)
 		}
 		return nil, fmt.Errorf("tls: %w", err)

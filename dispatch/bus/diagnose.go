@@ -79,7 +79,14 @@ func (p *probe) run(ctx context.Context) (all []Check) {
 	for _, stage := range []struct {
 		name string
 		run  func(context.Context) Check
-	}{{"name", p.resolve}, {"TCP", p.connect}, {"proxy", p.tunnel}, {"TLS", p.secure}, {"login", p.login}, {"permission", p.permission}} {
+	}{
+		{"name", p.resolve},
+		{"TCP", p.connect},
+		{"proxy", p.tunnel},
+		{"TLS", p.secure},
+		{"login", p.login},
+		{"permission", p.permission},
+	} {
 		check := Check{Result: CheckSkipped}
 		if !failed {
 			ctx, cancel := context.WithTimeout(ctx, p.c.cfg.Timeout)
@@ -128,7 +135,8 @@ func (p *probe) connect(ctx context.Context) Check {
 	case errors.Is(err, syscall.ECONNREFUSED):
 		return Failed(err, "Check the port, and that the "+p.peer+" runs and listens on "+p.addr+".")
 	case err != nil:
-		return Failed(err, "Check the route, and allow outgoing connections to "+p.addr+" in the firewalls. If this network needs a proxy, name it in the setting proxy.")
+		return Failed(err, "Check the route, and allow outgoing connections to "+p.addr+
+			" in the firewalls. If this network needs a proxy, name it in the setting proxy.")
 	}
 	return Passed("connected to " + p.conn.RemoteAddr().String())
 }
@@ -137,13 +145,15 @@ func (p *probe) tunnel(ctx context.Context) Check {
 	if p.via == nil {
 		return Check{Result: CheckSkipped, Detail: "none is used"}
 	}
-	conn, err := dialThrough(ctx, func(context.Context, string, string) (net.Conn, error) { return p.conn, nil }, p.via, p.e.addr)
+	conn, err := dialThrough(ctx,
+		func(context.Context, string, string) (net.Conn, error) { return p.conn, nil }, p.via, p.e.addr)
 	var status proxyStatus
 	switch {
 	case errors.As(err, &status) && strings.HasPrefix(string(status), "407"):
 		return Failed(err, "Give the proxy's user and password in its address: http://USER:PASSWORD@"+p.addr)
 	case err != nil:
-		return Failed(err, "Check that the proxy "+p.addr+" reaches "+p.e.addr+" and allows CONNECT to this port; many allow only 443. To connect directly, set proxy to none.")
+		return Failed(err, "Check that the proxy "+p.addr+" reaches "+p.e.addr+
+			" and allows CONNECT to this port; many allow only 443. To connect directly, set proxy to none.")
 	}
 	p.conn = conn
 	return Passed(p.addr + " opened a tunnel")
@@ -159,15 +169,18 @@ func (p *probe) secure(ctx context.Context) Check {
 	var invalid x509.CertificateInvalidError
 	switch {
 	case errors.As(err, &invalid) && invalid.Reason == x509.Expired:
-		return Failed(err, "This machine's time is "+p.Now().UTC().Format(time.RFC3339)+". If that is right, renew the certificate of the bus; otherwise "+setClock)
+		return Failed(err, "This machine's time is "+p.Now().UTC().Format(time.RFC3339)+
+			". If that is right, renew the certificate of the bus; otherwise "+setClock)
 	case errors.Is(err, errBusy):
-		return Failed(err, "Try again in a minute. If it lasts, the operator finds the limit that is reached in the log of the node.")
+		return Failed(err,
+			"Try again in a minute. If it lasts, the operator finds the limit that is reached in the log of the node.")
 	case errors.As(err, new(tls.RecordHeaderError)), errors.As(err, new(net.Error)), errors.Is(err, io.EOF):
 		return Failed(err, "This port does not complete a TLS handshake. Use the TLS port of the bus, usually 5671.")
 	case err != nil && p.c.cfg.Login == nil:
 		return Failed(err, p.Unknown) // the credentials also name the CA
 	case err != nil:
-		return Failed(err, "Check that this is the bus of the cluster that made the token, and that no proxy or load balancer replaces its certificate. "+
+		return Failed(err, "Check that this is the bus of the cluster that made the token, and that no proxy or load "+
+			"balancer replaces its certificate. "+
 			"If the bus has a new CA, give the agent a new enrollment token.")
 	}
 	p.conn = conn
@@ -198,7 +211,8 @@ func (p *probe) login(ctx context.Context) Check {
 		return Failed(err, "If the time is not "+p.Now().UTC().Format(time.RFC3339)+", "+setClock+". "+p.Unknown)
 	}
 	if skew := p.Now().Sub(theirs).Abs(); skew > defaultWindow {
-		return Failed(fmt.Errorf("%w: the clocks differ by %s", err, skew.Round(time.Minute)), "The time of the bus is "+refused.time+"; "+setClock)
+		return Failed(fmt.Errorf("%w: the clocks differ by %s", err, skew.Round(time.Minute)),
+			"The time of the bus is "+refused.time+"; "+setClock)
 	}
 	return Failed(err, p.Unknown)
 }

@@ -21,8 +21,8 @@ const (
 // CanDivert reports whether the broker is RabbitMQ, which needs Divert because it does not slow down single senders.
 func (s *Session) CanDivert() bool { return s.conn.Properties["product"] == "RabbitMQ" }
 
-// Divert keeps the messages of one routing key of ExchangeAgents out of the shared queues until ctx or the session ends. It delivers
-// them from a short queue of their own, which drops the oldest. It requires CanDivert.
+// Divert keeps the messages of one routing key of ExchangeAgents out of the shared queues until ctx or the session
+// ends. It delivers them from a short queue of their own, which drops the oldest. It requires CanDivert.
 func Divert(ctx context.Context, s *Session, key string) (<-chan Delivery, error) {
 	name := "muster.diverted." + rand.Text()
 	err := s.call(ctx, func(ch *amqp.Channel) error {

@@ -25,7 +25,8 @@ func TestDeclareAgentQueues(t *testing.T) {
 		t.Errorf("%d queues", n)
 	}
 	must(t, o.Publish(t.Context(), bus.ExchangeOrders, "many249", true, nil))
-	if err := bus.DeclareAgentQueues(t.Context(), o, []string{"good", "b#d"}); err == nil || h.Stats().Queues != before+len(ids) {
+	if err := bus.DeclareAgentQueues(t.Context(), o, []string{"good", "b#d"}); err == nil ||
+		h.Stats().Queues != before+len(ids) {
 		t.Errorf("a bad id: %v, %d queues", err, h.Stats().Queues)
 	}
 }
@@ -43,8 +44,12 @@ func TestFailover(t *testing.T) {
 	for _, o := range []*bus.Session{o1, o2} {
 		must(t, bus.DeclareAgentQueue(t.Context(), o, a.id))
 	}
-	c, err := bus.New(bus.Config{URLs: []string{first.agentURL, second.agentURL}, Login: a.login,
-		MinBackoff: time.Millisecond, MaxBackoff: 20 * time.Millisecond})
+	c, err := bus.New(bus.Config{
+		URLs:       []string{first.agentURL, second.agentURL},
+		Login:      a.login,
+		MinBackoff: time.Millisecond,
+		MaxBackoff: 20 * time.Millisecond,
+	})
 	must(t, err)
 	type got struct{ endpoint, body string }
 	orders := make(chan got, 10)
@@ -84,7 +89,8 @@ func TestNextRunBeginsWithTheEndpointThatWorked(t *testing.T) {
 	b, _ := newHubBroker(t, nil)
 	deadDials := 0
 	c, err := bus.New(bus.Config{
-		URLs: []string{"amqp://dead:1", b.agentURL}, Login: b.newAgent(t, "again1").login,
+		URLs:  []string{"amqp://dead:1", b.agentURL},
+		Login: b.newAgent(t, "again1").login,
 		NetDial: func(ctx context.Context, network, address string) (net.Conn, error) {
 			if address == "dead:1" {
 				deadDials++
@@ -119,7 +125,10 @@ func TestConsumeEnds(t *testing.T) {
 	for range from {
 		continue
 	}
-	poll.Until(t, "four messages are ready again", func() bool { s := h.Stats(); return s.Ready == 4 && s.Unacked == 0 && s.Consumers == 0 })
+	poll.Until(t, "four messages are ready again", func() bool {
+		s := h.Stats()
+		return s.Ready == 4 && s.Unacked == 0 && s.Consumers == 0
+	})
 	from, err = o.Consume(t.Context(), bus.AgentQueue("ends1"), 10)
 	must(t, err)
 	var bodies []string

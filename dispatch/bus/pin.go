@@ -39,7 +39,8 @@ func (p *Pin) verify(cs tls.ConnectionState) error {
 		return hex.EncodeToString(sum[:]) == p.Digest || (p.Learn && c.CheckSignatureFrom(c) == nil)
 	})
 	if i < 0 {
-		return errors.New("the bus does not present the CA that the token pins: the token (or the setting trust) is for another cluster, or the connection is intercepted")
+		return errors.New("the bus does not present the CA that the token pins: " +
+			"the token (or the setting trust) is for another cluster, or the connection is intercepted")
 	}
 	ca := cs.PeerCertificates[1+i]
 	if err := VerifyHub(cs, ca, time.Now()); err != nil {
@@ -51,14 +52,15 @@ func (p *Pin) verify(cs tls.ConnectionState) error {
 	return nil
 }
 
-// VerifyHub checks that ca has certified the key of a hub for the bus's fixed name. A hub has a certificate for its one key from each CA
-// that the cluster has had. The error is a *tls.CertificateVerificationError.
+// VerifyHub checks that ca has certified the key of a hub for the bus's fixed name. A hub has a certificate for its one
+// key from each CA that the cluster has had. The error is a *tls.CertificateVerificationError.
 func VerifyHub(cs tls.ConnectionState, ca *x509.Certificate, now time.Time) error {
 	opts := x509.VerifyOptions{DNSName: ServerName, Roots: x509.NewCertPool(), CurrentTime: now}
 	opts.Roots.AddCert(ca)
 	leaf := cs.PeerCertificates[0] // the handshake proves the possession of this key only
 	for _, c := range cs.PeerCertificates[1:] {
-		if bytes.Equal(c.RawSubjectPublicKeyInfo, leaf.RawSubjectPublicKeyInfo) && bytes.Equal(c.AuthorityKeyId, ca.SubjectKeyId) {
+		if bytes.Equal(c.RawSubjectPublicKeyInfo, leaf.RawSubjectPublicKeyInfo) &&
+			bytes.Equal(c.AuthorityKeyId, ca.SubjectKeyId) {
 			leaf = c
 		}
 	}

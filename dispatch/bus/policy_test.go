@@ -18,7 +18,8 @@ func TestParseUser(t *testing.T) {
 		"orchestrator": {User: "orchestrator", Role: bus.RoleOrchestrator},
 		"agent.a1":     {User: "agent.a1", Role: bus.RoleAgent, ID: "a1"},
 		"enroll.t1":    {User: "enroll.t1", Role: bus.RoleEnrolling, ID: "t1"},
-		"agent.":       {}, "agent.a.b": {}, "agent.*": {}, "agent.#": {}, "agent": {}, "": {}, "guest": {}, "Agent.a": {}, "agent.a\x00": {}, "enroll.t 1": {},
+		"agent.":       {}, "agent.a.b": {}, "agent.*": {}, "agent.#": {}, "agent": {}, "": {}, "guest": {},
+		"Agent.a": {}, "agent.a\x00": {}, "enroll.t 1": {},
 	} {
 		got, ok := bus.ParseUser(user)
 		if got != want || ok != (want != bus.Identity{}) {
@@ -51,10 +52,16 @@ func TestAllow(t *testing.T) {
 			{bus.Write, bus.ResourceExchange, "muster.enroll", ""},
 		},
 	}
-	names := []string{"", "amq.default", "agent.1", "agent.10", "agent.2", "agent.1.x", "agent", "enroll.1", "enroll.1.", "enroll.1.abc",
-		"enroll.10.abc", "enroll.1.abc.d", "muster.agents", "muster.orders", "muster.enroll", "muster.broadcast", "muster.replies", "muster.presence", "muster.enrollments"}
-	keys := []string{"", "agent.1.reply", "agent.1.alert", "agent.1.fact", "agent.1.presence", "agent.1.other", "agent.1", "agent.10.reply",
-		"agent.2.reply", "agent.1.reply.x", "agent.*.reply", "agent.#", "#", "enroll", "1"}
+	names := []string{
+		"", "amq.default", "agent.1", "agent.10", "agent.2", "agent.1.x", "agent", "enroll.1", "enroll.1.", "enroll.1.abc",
+		"enroll.10.abc", "enroll.1.abc.d", "muster.agents", "muster.orders", "muster.enroll", "muster.broadcast",
+		"muster.replies", "muster.presence", "muster.enrollments",
+	}
+	keys := []string{
+		"", "agent.1.reply", "agent.1.alert", "agent.1.fact", "agent.1.presence",
+		"agent.1.other", "agent.1", "agent.10.reply",
+		"agent.2.reply", "agent.1.reply.x", "agent.*.reply", "agent.#", "#", "enroll", "1",
+	}
 	for user, granted := range grants {
 		id, _ := bus.ParseUser(user)
 		allowed := make(map[grant]bool)
@@ -140,7 +147,9 @@ func TestRoutingKeys(t *testing.T) {
 			t.Errorf("%s: %q %q %v", talk, id, got, ok)
 		}
 	}
-	for _, key := range []string{"", "agent.", "agent.a", "agent.a.", "agent..reply", "agent.*.reply", "agent.a.b.reply", "x.a.reply"} {
+	for _, key := range []string{
+		"", "agent.", "agent.a", "agent.a.", "agent..reply", "agent.*.reply", "agent.a.b.reply", "x.a.reply",
+	} {
 		if id, talk, ok := bus.ParseRoutingKey(key); ok {
 			t.Errorf("%q: %q %q", key, id, talk)
 		}
@@ -169,7 +178,12 @@ func TestConfigRefused(t *testing.T) {
 func TestRunStops(t *testing.T) {
 	b, _ := newHubBroker(t, nil)
 	a := b.newAgent(t, "stop1")
-	c, err := bus.New(bus.Config{URLs: []string{b.agentURL}, Login: a.login, MinBackoff: time.Millisecond, MaxBackoff: time.Millisecond})
+	c, err := bus.New(bus.Config{
+		URLs:       []string{b.agentURL},
+		Login:      a.login,
+		MinBackoff: time.Millisecond,
+		MaxBackoff: time.Millisecond,
+	})
 	must(t, err)
 	must(t, c.Run(t.Context(), func(context.Context, *bus.Session) error { return nil }))
 	want := errors.New("stop")
@@ -194,7 +208,12 @@ func TestRunRetriesRefusedLogin(t *testing.T) {
 	pub := b.keys.agents[a.id]
 	delete(b.keys.agents, a.id)
 	b.keys.mu.Unlock()
-	c, err := bus.New(bus.Config{URLs: []string{b.agentURL}, Login: a.login, MinBackoff: time.Millisecond, MaxBackoff: 10 * time.Millisecond})
+	c, err := bus.New(bus.Config{
+		URLs:       []string{b.agentURL},
+		Login:      a.login,
+		MinBackoff: time.Millisecond,
+		MaxBackoff: 10 * time.Millisecond,
+	})
 	must(t, err)
 	ended := make(chan error, 1)
 	go func() {

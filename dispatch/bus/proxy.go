@@ -77,14 +77,16 @@ func proxyFunc(setting string, env httpproxy.Config) (func(addr string) (*url.UR
 			text = "http://" + text
 		}
 		if _, ok := parseProxy(text); !ok {
-			return nil, errors.New("bus: invalid proxy in the environment; use one like http://host:3128, with a password percent-encoded")
+			return nil, errors.New(
+				"bus: invalid proxy in the environment; use one like http://host:3128, with a password percent-encoded")
 		}
 		find := env.ProxyFunc()
 		return func(addr string) (*url.URL, error) { return find(&url.URL{Scheme: "https", Host: addr}) }, nil
 	}
 	via, ok := parseProxy(setting)
 	if !ok || via.Hostname() == "" {
-		return nil, errors.New("bus: invalid proxy; use one like http://host:3128 or socks5://host:1080, with a password percent-encoded")
+		return nil, errors.New(
+			"bus: invalid proxy; use one like http://host:3128 or socks5://host:1080, with a password percent-encoded")
 	}
 	switch via.Scheme {
 	case "http", "https", "socks5", "socks5h":

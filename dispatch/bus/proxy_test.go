@@ -183,7 +183,8 @@ func TestProxyChoice(t *testing.T) {
 		}
 	}
 	for _, setting := range []string{"proxy:3128", "ftp://u:s3cret@proxy", "http://", "http://u:s3cret@h:x"} {
-		if _, err := New(Config{URLs: []string{"amqp://h"}, Proxy: setting}); err == nil || strings.Contains(err.Error(), "s3cret") {
+		if _, err := New(Config{URLs: []string{"amqp://h"}, Proxy: setting}); err == nil ||
+			strings.Contains(err.Error(), "s3cret") {
 			t.Errorf("%q: %v", setting, err)
 		}
 	}

@@ -93,8 +93,8 @@ func (s *Session) Err() error {
 	}
 }
 
-// Blocked returns the reason for which the broker accepts no messages on this connection, such as low memory, or false. RabbitMQ
-// reports it after the first message that it does not accept.
+// Blocked returns the reason for which the broker accepts no messages on this connection, such as low memory, or false.
+// RabbitMQ reports it after the first message that it does not accept.
 func (s *Session) Blocked() (reason string, blocked bool) {
 	if why := s.blocked.Load(); why != nil {
 		return *why, true
@@ -243,7 +243,10 @@ func (s *Session) Publish(ctx context.Context, exchange, key string, mandatory b
 	}
 	id := strconv.FormatUint(p.nextID.Add(1), 36)
 	confirm, err := p.ch.PublishWithDeferredConfirmWithContext(ctx, exchange, key, mandatory, false, amqp.Publishing{
-		ContentType: "application/json", MessageId: id, UserId: s.user, Body: body,
+		ContentType: "application/json",
+		MessageId:   id,
+		UserId:      s.user,
+		Body:        body,
 	})
 	if err != nil {
 		return fmt.Errorf("publish to %q: %w", exchange, p.reason(err))
@@ -303,8 +306,8 @@ func (d Delivery) Nack(requeue bool) error {
 	return d.consumer.send(func(ch *amqp.Channel) error { return ch.Nack(d.tag, false, requeue) })
 }
 
-// consumer is the channel of a subscription. The library still sends acknowledgements while it waits for the response to
-// channel.close, and a broker answers those by closing the whole connection.
+// consumer is the channel of a subscription. The library still sends acknowledgements while it waits for the response
+// to channel.close, and a broker answers those by closing the whole connection.
 type consumer struct {
 	ch    *amqp.Channel
 	onHub bool // other brokers pass on the application id that the publisher chose
@@ -385,8 +388,15 @@ func forward(ctx context.Context, c *consumer, from <-chan amqp.Delivery, to cha
 			if !ok {
 				return
 			}
-			out := Delivery{Body: d.Body, Exchange: d.Exchange, Key: d.RoutingKey, User: d.UserId,
-				Redelivered: d.Redelivered, consumer: c, tag: d.DeliveryTag}
+			out := Delivery{
+				Body:        d.Body,
+				Exchange:    d.Exchange,
+				Key:         d.RoutingKey,
+				User:        d.UserId,
+				Redelivered: d.Redelivered,
+				consumer:    c,
+				tag:         d.DeliveryTag,
+			}
 			if c.onHub {
 				out.Source, _ = netip.ParseAddr(d.AppId) // zero if there is none
 			}

@@ -29,27 +29,29 @@ const (
 	KeyEnroll        = "enroll"
 )
 
-// KeyRepeats is the routing key of a list of wire.Repeat: from an embedded hub in QueuePresence, and back to it by ExchangeOrders. It is
-// no valid id, so no agent has it.
+// KeyRepeats is the routing key of a list of wire.Repeat: from an embedded hub in QueuePresence, and back to it by
+// ExchangeOrders. It is no valid id, so no agent has it.
 const KeyRepeats = "muster.repeats"
 
-// OrganizationProtocol, followed by the id of its organization, is the first protocol in an agent's TLS hello (ALPN). It is never
-// negotiated, and proves nothing: it only selects the queue in which the connection waits for its handshake with an embedded hub.
+// OrganizationProtocol, followed by the id of its organization, is the first protocol in an agent's TLS hello (ALPN).
+// It is never negotiated, and proves nothing: it only selects the queue in which the connection waits for its handshake
+// with an embedded hub.
 const OrganizationProtocol = "muster-organization/"
 
 // ServerName is the name in the certificate of every hub. Agents verify it whatever address they use, so hubs
 // can move and stand behind a load balancer.
 const ServerName = "bus.muster"
 
-// HubProduct is the product in the properties of an embedded hub. Such a broker replaces the properties of each message from an
-// enrolling machine: the user id is the machine's user, and the application id its address.
+// HubProduct is the product in the properties of an embedded hub. Such a broker replaces the properties of each message
+// from an enrolling machine: the user id is the machine's user, and the application id its address.
 const HubProduct = "muster"
 
 // UserOrchestrator is the orchestrator's user name. It cannot log in by the policy: the embedded hub
 // identifies the orchestrator by the cluster port, and RabbitMQ has a password for it.
 const UserOrchestrator = "orchestrator"
 
-// Limits of the queues. Beyond them the oldest messages are dropped, which is harmless because their senders repeat them.
+// Limits of the queues. Beyond them the oldest messages are dropped, which is harmless because their senders repeat
+// them.
 const (
 	agentQueueLength   = 64
 	agentQueueTTL      = 10 * time.Minute
@@ -185,13 +187,25 @@ func bounded(length int, ttl time.Duration) amqp.Table {
 
 func sharedQueues(fromAgents string) []queueSpec {
 	return []queueSpec{
-		{name: QueueReplies, exchange: fromAgents,
-			args: amqp.Table{"x-queue-type": "quorum", "x-max-length": int64(repliesQueueLength)},
-			keys: []string{RoutingKey("*", TopicReply), RoutingKey("*", TopicAlert), RoutingKey("*", TopicFact)}},
-		{name: QueuePresence, transient: true, exchange: fromAgents,
-			args: bounded(presenceLength, presenceTTL), keys: []string{RoutingKey("*", TopicPresence)}},
-		{name: QueueEnrollments, exchange: ExchangeEnroll,
-			args: bounded(enrollmentsLength, enrollmentsTTL), keys: []string{KeyEnroll}},
+		{
+			name:     QueueReplies,
+			exchange: fromAgents,
+			args:     amqp.Table{"x-queue-type": "quorum", "x-max-length": int64(repliesQueueLength)},
+			keys:     []string{RoutingKey("*", TopicReply), RoutingKey("*", TopicAlert), RoutingKey("*", TopicFact)},
+		},
+		{
+			name:      QueuePresence,
+			transient: true,
+			exchange:  fromAgents,
+			args:      bounded(presenceLength, presenceTTL),
+			keys:      []string{RoutingKey("*", TopicPresence)},
+		},
+		{
+			name:     QueueEnrollments,
+			exchange: ExchangeEnroll,
+			args:     bounded(enrollmentsLength, enrollmentsTTL),
+			keys:     []string{KeyEnroll},
+		},
 	}
 }
 
@@ -212,8 +226,13 @@ func DeclareAgentQueues(ctx context.Context, s *Session, ids []string) error {
 		err := s.call(ctx, func(ch *amqp.Channel) error {
 			for i, id := range batch {
 				// A restarted hub refuses agents until it has their queues, and round trips to it are slow while they all try.
-				q := queueSpec{name: AgentQueue(id), args: bounded(agentQueueLength, agentQueueTTL),
-					exchange: ExchangeOrders, keys: []string{id}, noWait: s.IsHub() && i < len(batch)-1}
+				q := queueSpec{
+					name:     AgentQueue(id),
+					args:     bounded(agentQueueLength, agentQueueTTL),
+					exchange: ExchangeOrders,
+					keys:     []string{id},
+					noWait:   s.IsHub() && i < len(batch)-1,
+				}
 				if err := q.declare(ch); err != nil {
 					return err
 				}

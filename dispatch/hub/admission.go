@@ -9,14 +9,15 @@ import (
 	"github.com/muster-hq/muster/internal/limits"
 )
 
-// silentConns are the connections of Serve that have sent no login and do not wait for their turn, by address, the oldest first. Hub.mu protects it.
+// silentConns are the connections of Serve that have sent no login and do not wait for their turn, by address, the
+// oldest first. Hub.mu protects it.
 type silentConns struct {
 	n  int
 	by map[string][]*conn
 }
 
-// add registers a connection. If its address has used its share of limit, it returns the oldest connection of that address, which
-// must give way. If the address has none, it returns the oldest one of the address with the most.
+// add registers a connection. If its address has used its share of limit, it returns the oldest connection of that
+// address, which must give way. If the address has none, it returns the oldest one of the address with the most.
 func (s *silentConns) add(c *conn, limit int) (oldest *conn) {
 	if mine := len(s.by[c.address]); s.n+mine >= limit {
 		from := c.address
@@ -54,7 +55,8 @@ func (s *silentConns) remove(c *conn) {
 	}
 }
 
-// addressOf returns what counts as one address: an IPv4 address, or an IPv6 network of 64 bits, which one machine can use.
+// addressOf returns what counts as one address: an IPv4 address, or an IPv6 network of 64 bits, which one machine can
+// use.
 func addressOf(a net.Addr) string {
 	at, err := netip.ParseAddrPort(a.String())
 	if err != nil {
@@ -131,14 +133,15 @@ func (h *Hub) register(c *conn) *amqpError {
 }
 
 const (
-	// frameCost is added to the size of each frame when bytes per second are counted, so that tiny frames have their price.
+	// frameCost is added to the size of each frame when bytes per second are counted, so that tiny frames have their
+	// price.
 	frameCost = 4 << 10
 	// machinesPerToken is how many times more than an agent the machines that enroll with one token may send together.
 	machinesPerToken = 10
 )
 
-// pace delays a peer that sends more than its user may, or asks for more, on all its connections together. Meanwhile the connection
-// is not read.
+// pace delays a peer that sends more than its user may, or asks for more, on all its connections together. Meanwhile
+// the connection is not read.
 func (c *conn) pace(f frame) {
 	if c.trusted {
 		return
@@ -170,10 +173,12 @@ func (c *conn) waitFor(allowance *limits.Rates, n int, limit string) {
 	}
 }
 
-// report logs that a peer has reached a limit, at most once a minute for each user, and for all that have not logged in.
+// report logs that a peer has reached a limit, at most once a minute for each user, and for all that have not logged
+// in.
 func (h *Hub) report(c *conn, limit string) {
 	if h.reports.Take(limit+" "+c.identity.User, 1) == 0 {
-		c.log.Warn("hub: a limit is reached; what exceeds it is delayed, refused or dropped", "limit", limit, "user", c.identity.User)
+		c.log.Warn("hub: a limit is reached; what exceeds it is delayed, refused or dropped",
+			"limit", limit, "user", c.identity.User)
 	}
 }
 

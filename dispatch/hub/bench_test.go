@@ -19,7 +19,8 @@ func BenchmarkRoundTrip(b *testing.B) {
 	must(b, err)
 	body := make([]byte, 1024)
 	for b.Loop() {
-		c, err := o.PublishWithDeferredConfirmWithContext(b.Context(), bus.ExchangeOrders, "1", true, false, amqp.Publishing{Body: body})
+		c, err := o.PublishWithDeferredConfirmWithContext(b.Context(), bus.ExchangeOrders,
+			"1", true, false, amqp.Publishing{Body: body})
 		must(b, err)
 		d := <-from
 		must(b, d.Ack(false))

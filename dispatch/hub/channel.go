@@ -171,9 +171,11 @@ func (ch *channel) allow(perm bus.Permission, res bus.Resource, name, key string
 	}
 	user := ch.conn.identity.User
 	if res == bus.ResourceTopic {
-		return amqpErrorf(codeAccessRefused, "%s access to topic '%.100s' in exchange '%.60s' in vhost '/' refused for user '%s'", perm, key, name, user)
+		return amqpErrorf(codeAccessRefused,
+			"%s access to topic '%.100s' in exchange '%.60s' in vhost '/' refused for user '%s'", perm, key, name, user)
 	}
-	return amqpErrorf(codeAccessRefused, "%s access to %s '%.100s' in vhost '/' refused for user '%s'", perm, res, name, user)
+	return amqpErrorf(codeAccessRefused,
+		"%s access to %s '%.100s' in vhost '/' refused for user '%s'", perm, res, name, user)
 }
 
 func (ch *channel) flow(d *decoder) *amqpError {

@@ -228,10 +228,22 @@ func method(class, id uint16) *encoder {
 	return e.short(class).short(id)
 }
 
-func (e *encoder) octet(v byte) *encoder      { e.b = append(e.b, v); return e }
-func (e *encoder) short(v uint16) *encoder    { e.b = binary.BigEndian.AppendUint16(e.b, v); return e }
-func (e *encoder) long(v uint32) *encoder     { e.b = binary.BigEndian.AppendUint32(e.b, v); return e }
-func (e *encoder) longlong(v uint64) *encoder { e.b = binary.BigEndian.AppendUint64(e.b, v); return e }
+func (e *encoder) octet(v byte) *encoder {
+	e.b = append(e.b, v)
+	return e
+}
+func (e *encoder) short(v uint16) *encoder {
+	e.b = binary.BigEndian.AppendUint16(e.b, v)
+	return e
+}
+func (e *encoder) long(v uint32) *encoder {
+	e.b = binary.BigEndian.AppendUint32(e.b, v)
+	return e
+}
+func (e *encoder) longlong(v uint64) *encoder {
+	e.b = binary.BigEndian.AppendUint64(e.b, v)
+	return e
+}
 
 // shortstr appends s, cut to 255 bytes.
 func (e *encoder) shortstr(s string) *encoder {

@@ -37,9 +37,16 @@ func TestTable(t *testing.T) {
 		t.Errorf("%v, %v", got, d.err)
 	}
 	for text, want := range map[string]any{
-		"b\xff": int64(-1), "B\xff": int64(255), "s\xff\xfe": int64(-2), "u\xff\xfe": int64(65534),
-		"I\xff\xff\xff\xff": int64(-1), "i\xff\xff\xff\xff": int64(1<<32 - 1), "l\x00\x00\x00\x00\x00\x00\x01\x00": int64(256),
-		"V": nil, "S\x00\x00\x00\x02ab": "ab", "A\x00\x00\x00\x04t\x01t\x00": []any{true, false},
+		"b\xff":                             int64(-1),
+		"B\xff":                             int64(255),
+		"s\xff\xfe":                         int64(-2),
+		"u\xff\xfe":                         int64(65534),
+		"I\xff\xff\xff\xff":                 int64(-1),
+		"i\xff\xff\xff\xff":                 int64(1<<32 - 1),
+		"l\x00\x00\x00\x00\x00\x00\x01\x00": int64(256),
+		"V":                                 nil,
+		"S\x00\x00\x00\x02ab":               "ab",
+		"A\x00\x00\x00\x04t\x01t\x00":       []any{true, false},
 	} {
 		d := decoder{b: []byte(text)}
 		if got := d.field(0); d.err != nil || !reflect.DeepEqual(got, want) {
@@ -59,9 +66,11 @@ func TestContentHeader(t *testing.T) {
 	t.Parallel()
 	// content-type, expiration, message-id, user-id
 	flags := uint16(1<<15 | 1<<8 | 1<<7 | 1<<4)
-	e := (&encoder{}).short(classBasic).short(0).longlong(9).short(flags).shortstr("x/y").shortstr("250").shortstr("m").shortstr("agent.1")
+	e := (&encoder{}).short(classBasic).short(0).longlong(9).short(flags).shortstr("x/y").
+		shortstr("250").shortstr("m").shortstr("agent.1")
 	size, p, err := contentHeader(e.b)
-	if err != nil || size != 9 || p.userID != "agent.1" || !p.expires || p.expiration != 250*time.Millisecond || !bytes.Equal(p.raw, e.b[12:]) {
+	if err != nil || size != 9 || p.userID != "agent.1" || !p.expires ||
+		p.expiration != 250*time.Millisecond || !bytes.Equal(p.raw, e.b[12:]) {
 		t.Errorf("%d %+v %v", size, p, err)
 	}
 	for name, data := range map[string][]byte{

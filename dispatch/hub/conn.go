@@ -56,9 +56,21 @@ type conn struct {
 }
 
 func newConn(h *Hub, nc net.Conn, config *tls.Config, trusted bool) *conn {
-	c := &conn{hub: h, raw: nc, nc: nc, tls: config, trusted: trusted, address: addressOf(nc.RemoteAddr()), out: newSendBuffer(), frameMax: frameMinMax,
-		log:      h.cfg.Log.With("peer", nc.RemoteAddr().String()),
-		channels: make(map[uint16]*channel), exclusive: make(map[*queue]bool), writerDone: make(chan struct{}), ended: make(chan struct{})}
+	c := &conn{
+		hub:        h,
+		raw:        nc,
+		nc:         nc,
+		tls:        config,
+		trusted:    trusted,
+		address:    addressOf(nc.RemoteAddr()),
+		out:        newSendBuffer(),
+		frameMax:   frameMinMax,
+		log:        h.cfg.Log.With("peer", nc.RemoteAddr().String()),
+		channels:   make(map[uint16]*channel),
+		exclusive:  make(map[*queue]bool),
+		writerDone: make(chan struct{}),
+		ended:      make(chan struct{}),
+	}
 	c.channelMax = uint16(min(h.cfg.Limits.Channels, 65535))
 	if trusted {
 		c.channelMax = trustedChannels

@@ -52,7 +52,8 @@ func (ch *channel) findOrCreateQueue(a queueDeclareArgs) (*queue, *amqpError) {
 	h := ch.conn.hub
 	if a.passive {
 		a.name = ch.queueName(a.name)
-		if e := ch.allow(bus.Read, bus.ResourceQueue, a.name, ""); e != nil && ch.allow(bus.Configure, bus.ResourceQueue, a.name, "") != nil {
+		if e := ch.allow(bus.Read, bus.ResourceQueue, a.name, ""); e != nil &&
+			ch.allow(bus.Configure, bus.ResourceQueue, a.name, "") != nil {
 			return nil, e
 		}
 		return ch.lookup(a.name)
@@ -80,8 +81,14 @@ func (ch *channel) findOrCreateQueue(a queueDeclareArgs) (*queue, *amqpError) {
 			return nil, e
 		}
 	}
-	q := &queue{name: a.name, durable: a.durable, exclusive: a.exclusive, autoDelete: a.autoDelete, bindings: make(map[binding]bool),
-		payer: payer{shares: h.toAgents, path: []string{a.name}}}
+	q := &queue{
+		name:       a.name,
+		durable:    a.durable,
+		exclusive:  a.exclusive,
+		autoDelete: a.autoDelete,
+		bindings:   make(map[binding]bool),
+		payer:      payer{shares: h.toAgents, path: []string{a.name}},
+	}
 	if e := q.setArgs(a.args); e != nil {
 		return nil, e
 	}
@@ -93,15 +100,18 @@ func (ch *channel) findOrCreateQueue(a queueDeclareArgs) (*queue, *amqpError) {
 	return q, nil
 }
 
-// checkEnrolling limits the queues of an enrolling machine. They end with its connection, so their number is bounded too.
+// checkEnrolling limits the queues of an enrolling machine. They end with its connection, so their number is bounded
+// too.
 func (ch *channel) checkEnrolling(a queueDeclareArgs) *amqpError {
 	c := ch.conn
 	if !a.exclusive || a.durable {
-		return amqpErrorf(codePreconditionFailed, "cannot declare queue '%.100s': queues of user '%s' must be exclusive and not durable", a.name, c.identity.User)
+		return amqpErrorf(codePreconditionFailed,
+			"cannot declare queue '%.100s': queues of user '%s' must be exclusive and not durable", a.name, c.identity.User)
 	}
 	if limit := c.hub.cfg.Limits.QueuesPerConnection; len(c.exclusive) >= limit {
 		c.hub.report(c, "queues of a connection")
-		return amqpErrorf(codePreconditionFailed, "cannot declare queue '%.100s': the limit of %d queues of this connection is reached", a.name, limit)
+		return amqpErrorf(codePreconditionFailed,
+			"cannot declare queue '%.100s': the limit of %d queues of this connection is reached", a.name, limit)
 	}
 	return nil
 }
@@ -259,9 +269,11 @@ func (ch *channel) createExchange(x *exchange, a exchangeDeclareArgs) *amqpError
 	case x == nil:
 		ch.conn.hub.exchanges[a.name] = newExchange(a.name, a.kind, a.durable, a.autoDelete)
 	case x.kind != a.kind:
-		return amqpErrorf(codePreconditionFailed, "inequivalent arg 'type' for exchange '%s' in vhost '/': received '%s' but current is '%s'", a.name, a.kind, x.kind)
+		return amqpErrorf(codePreconditionFailed,
+			"inequivalent arg 'type' for exchange '%s' in vhost '/': received '%s' but current is '%s'", a.name, a.kind, x.kind)
 	case x.durable != a.durable || x.autoDelete != a.autoDelete:
-		return amqpErrorf(codePreconditionFailed, "inequivalent arg 'durable' or 'auto_delete' for exchange '%s' in vhost '/'", a.name)
+		return amqpErrorf(codePreconditionFailed,
+			"inequivalent arg 'durable' or 'auto_delete' for exchange '%s' in vhost '/'", a.name)
 	}
 	return nil
 }

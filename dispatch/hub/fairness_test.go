@@ -39,7 +39,8 @@ func publishAll(t *testing.T, ch *amqp.Channel, agent string, n int, m amqp.Publ
 	var last *amqp.DeferredConfirmation
 	for range n {
 		var err error
-		last, err = ch.PublishWithDeferredConfirmWithContext(t.Context(), bus.ExchangeAgents, bus.RoutingKey(agent, bus.TopicReply), false, false, m)
+		last, err = ch.PublishWithDeferredConfirmWithContext(t.Context(), bus.ExchangeAgents,
+			bus.RoutingKey(agent, bus.TopicReply), false, false, m)
 		must(t, err)
 	}
 	if !last.Wait() {
@@ -61,10 +62,12 @@ func TestTokenHolderCannotDeclareManyQueues(t *testing.T) {
 	bounds := limits.Default()
 	h := start(t, hub.Config{Limits: bounds}, nil)
 	c := dial(t, h.agents, "enroll.1")
-	if _, err := channel(t, c).QueueDeclare("enroll.1.durable", true, false, false, false, nil); err == nil || !strings.Contains(err.Error(), "exclusive") {
+	if _, err := channel(t, c).QueueDeclare("enroll.1.durable", true, false, false, false, nil); err == nil ||
+		!strings.Contains(err.Error(), "exclusive") {
 		t.Errorf("a durable queue: %v", err)
 	}
-	if _, err := channel(t, c).QueueDeclare("enroll.1."+strings.Repeat("x", 200), false, false, true, false, nil); err == nil {
+	if _, err := channel(t, c).QueueDeclare("enroll.1."+strings.Repeat("x", 200),
+		false, false, true, false, nil); err == nil {
 		t.Error("a long name")
 	}
 	declared := 0
@@ -85,7 +88,8 @@ func TestTokenHolderCannotDeclareManyQueues(t *testing.T) {
 	}
 	must(t, c.Close())
 	poll.Until(t, "no queues", func() bool { return h.Stats().Queues == 0 })
-	if _, err := channel(t, dial(t, h.agents, "enroll.2")).QueueDeclare("enroll.2.m", false, false, true, false, nil); err != nil {
+	if _, err := channel(t, dial(t, h.agents, "enroll.2")).QueueDeclare("enroll.2.m",
+		false, false, true, false, nil); err != nil {
 		t.Errorf("a machine that enrolls afterwards: %v", err)
 	}
 }
@@ -168,7 +172,8 @@ func TestIncompleteMessagesAreBounded(t *testing.T) {
 				return
 			}
 			// The library sends a frame for each 128 KiB. The connection is closed before the last one.
-			_ = ch.PublishWithContext(t.Context(), bus.ExchangeAgents, bus.RoutingKey("1", bus.TopicReply), false, false, amqp.Publishing{Body: make([]byte, 10<<20)})
+			_ = ch.PublishWithContext(t.Context(), bus.ExchangeAgents, bus.RoutingKey("1", bus.TopicReply),
+				false, false, amqp.Publishing{Body: make([]byte, 10<<20)})
 		}
 	}()
 	if e := receive(t, closed); e.Code != 506 || !strings.Contains(e.Reason, "memory") {
@@ -181,7 +186,8 @@ func TestIncompleteMessagesAreBounded(t *testing.T) {
 	}
 }
 
-// TestFastSenderIsSlowedDown checks that the limit is that of the agent, not of a connection, and that others are not slowed down.
+// TestFastSenderIsSlowedDown checks that the limit is that of the agent, not of a connection, and that others are not
+// slowed down.
 func TestFastSenderIsSlowedDown(t *testing.T) {
 	t.Parallel()
 	bounds := limits.Default()
@@ -215,7 +221,8 @@ func TestRepeatedGetsAreSlowedDown(t *testing.T) {
 	h := start(t, hub.Config{Limits: bounds}, nil)
 	o := channel(t, dial(t, h.trusted, "o"))
 	agentQueue(t, o, "1")
-	must(t, o.PublishWithContext(t.Context(), bus.ExchangeOrders, "1", true, false, amqp.Publishing{Body: make([]byte, 1<<20)}))
+	must(t, o.PublishWithContext(t.Context(), bus.ExchangeOrders, "1", true, false,
+		amqp.Publishing{Body: make([]byte, 1<<20)}))
 	ch := channel(t, dial(t, h.agents, "agent.1"))
 	poll.Until(t, "the message is queued", func() bool { return h.Stats().Ready == 1 })
 	started := time.Now()
@@ -233,7 +240,8 @@ func TestRepeatedGetsAreSlowedDown(t *testing.T) {
 	}
 }
 
-// TestSilentConnectionsKeepNobodyOut opens more connections than the hub keeps, from the address that an agent uses too.
+// TestSilentConnectionsKeepNobodyOut opens more connections than the hub keeps, from the address that an agent uses
+// too.
 func TestSilentConnectionsKeepNobodyOut(t *testing.T) {
 	t.Parallel()
 	bounds := limits.Default()
@@ -249,7 +257,9 @@ func TestSilentConnectionsKeepNobodyOut(t *testing.T) {
 	if logged.IsClosed() {
 		t.Error("a connection that had logged in gave way")
 	}
-	poll.Until(t, "the oldest silent connections are closed", func() bool { return h.Stats().Connections <= 1+bounds.SilentConnections })
+	poll.Until(t, "the oldest silent connections are closed", func() bool {
+		return h.Stats().Connections <= 1+bounds.SilentConnections
+	})
 }
 
 // TestLoginsOfOneAddressDelayNoOther sends logins from two addresses of the loopback network.
@@ -260,7 +270,9 @@ func TestLoginsOfOneAddressDelayNoOther(t *testing.T) {
 	h := start(t, hub.Config{Limits: bounds, HandshakeTimeout: time.Minute}, nil)
 	login := func(from, user string) error {
 		d := net.Dialer{LocalAddr: &net.TCPAddr{IP: net.ParseIP(from)}}
-		c, err := dialErr(h.agents, user, amqp.Config{Dial: func(network, addr string) (net.Conn, error) { return d.Dial(network, addr) }})
+		c, err := dialErr(h.agents, user, amqp.Config{
+			Dial: func(network, addr string) (net.Conn, error) { return d.Dial(network, addr) },
+		})
 		if err == nil {
 			err = c.Close()
 		}
@@ -295,12 +307,16 @@ func TestUnreadAnswersAreBounded(t *testing.T) {
 	must(t, err)
 	stuck := &stuckReader{Conn: nc, release: make(chan struct{})}
 	defer close(stuck.release)
-	c, err := dialErr(h.agents, "agent.1", amqp.Config{Heartbeat: time.Minute, Dial: func(string, string) (net.Conn, error) { return stuck, nil }})
+	c, err := dialErr(h.agents, "agent.1", amqp.Config{
+		Heartbeat: time.Minute,
+		Dial:      func(string, string) (net.Conn, error) { return stuck, nil },
+	})
 	must(t, err)
 	defer func() { _ = nc.Close() }()
 	_ = c
 	stuck.stick()
-	// channel.flow on a channel that is not open would end the connection; a get of a queue that does not exist closes the channel.
+	// channel.flow on a channel that is not open would end the connection; a get of a queue that does not exist closes the
+	// channel.
 	open := "\x01\x00\x01\x00\x00\x00\x05\x00\x14\x00\x0a\x00\xce"
 	flow := "\x01\x00\x01\x00\x00\x00\x05\x00\x14\x00\x14\x01\xce"
 	_, err = io.WriteString(nc, open)

@@ -41,15 +41,16 @@ type Config struct {
 	Limits           limits.Limits // limits.Default()
 	// Organization returns the id of the organization of an agent or token. Nil: each is one of its own.
 	Organization func(bus.Identity) string
-	// IsOrganization reports whether an organization with that id exists. Nil: the claims of bus.OrganizationProtocol are ignored.
+	// IsOrganization reports whether an organization with that id exists. Nil: the claims of bus.OrganizationProtocol are
+	// ignored.
 	IsOrganization func(id string) bool
-	// ReportRepeats is how long the hub collects the heartbeats of agents that repeat their previous one, to deliver them as one list of
-	// wire.Repeat. Zero: it delivers each heartbeat, as other brokers do.
+	// ReportRepeats is how long the hub collects the heartbeats of agents that repeat their previous one, to deliver them
+	// as one list of wire.Repeat. Zero: it delivers each heartbeat, as other brokers do.
 	ReportRepeats time.Duration
 	FrameMax      int // 128 KiB
 	Fault         Fault
-	// Stream gets the connections of Serve that ask for wire.StreamProtocol, after the TLS handshake. They count as not logged in
-	// until it returns. It owns the connection unless it returns an error. Nil: the hub accepts no streams.
+	// Stream gets the connections of Serve that ask for wire.StreamProtocol, after the TLS handshake. They count as not
+	// logged in until it returns. It owns the connection unless it returns an error. Nil: the hub accepts no streams.
 	Stream func(ctx context.Context, conn net.Conn) error
 }
 
@@ -119,17 +120,29 @@ func New(cfg Config) *Hub {
 	cfg.defaults()
 	l := cfg.Limits
 	h := &Hub{
-		cfg: cfg, logins: newLoginQueue(l), repeating: map[*conn]bool{},
-		userLogins: limits.NewRates(l.LoginsPerUser, l.ConnectionsPerToken), logged: limits.NewShares(l.Connections),
+		cfg:        cfg,
+		logins:     newLoginQueue(l),
+		repeating:  map[*conn]bool{},
+		userLogins: limits.NewRates(l.LoginsPerUser, l.ConnectionsPerToken),
+		logged:     limits.NewShares(l.Connections),
 		methods:    limits.NewRates(machinesPerToken*l.MessagesPerSecond, int(machinesPerToken*burst*l.MessagesPerSecond)),
 		bytes:      limits.NewRates(float64(machinesPerToken*l.BytesPerSecond), machinesPerToken*burst*l.BytesPerSecond),
 		reports:    limits.NewRates(1./60, 1),
-		fromAgents: limits.NewShares(l.BrokerBytes), toAgents: limits.NewShares(l.BrokerBytes),
-		silent:    silentConns{by: map[string][]*conn{}},
-		exchanges: make(map[string]*exchange), queues: make(map[string]*queue),
-		conns: make(map[*conn]bool), listeners: make(map[net.Listener]bool), users: make(map[string]map[*conn]bool),
+		fromAgents: limits.NewShares(l.BrokerBytes),
+		toAgents:   limits.NewShares(l.BrokerBytes),
+		silent:     silentConns{by: map[string][]*conn{}},
+		exchanges:  make(map[string]*exchange),
+		queues:     make(map[string]*queue),
+		conns:      make(map[*conn]bool),
+		listeners:  make(map[net.Listener]bool),
+		users:      make(map[string]map[*conn]bool),
 	}
-	for name, kind := range map[string]string{"": kindDirect, "amq.direct": kindDirect, "amq.fanout": kindFanout, "amq.topic": kindTopic} {
+	for name, kind := range map[string]string{
+		"":           kindDirect,
+		"amq.direct": kindDirect,
+		"amq.fanout": kindFanout,
+		"amq.topic":  kindTopic,
+	} {
 		h.exchanges[name] = newExchange(name, kind, true, false)
 	}
 	return h

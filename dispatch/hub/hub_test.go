@@ -218,8 +218,14 @@ func certificate(t *testing.T) (tls.Certificate, *x509.CertPool) {
 	t.Helper()
 	key, err := ecdsa.GenerateKey(elliptic.P256(), rand.Reader)
 	must(t, err)
-	tmpl := &x509.Certificate{SerialNumber: big.NewInt(1), DNSNames: []string{bus.ServerName}, IsCA: true, BasicConstraintsValid: true,
-		NotBefore: time.Now().Add(-time.Hour), NotAfter: time.Now().Add(time.Hour)}
+	tmpl := &x509.Certificate{
+		SerialNumber:          big.NewInt(1),
+		DNSNames:              []string{bus.ServerName},
+		IsCA:                  true,
+		BasicConstraintsValid: true,
+		NotBefore:             time.Now().Add(-time.Hour),
+		NotAfter:              time.Now().Add(time.Hour),
+	}
 	der, err := x509.CreateCertificate(rand.Reader, tmpl, tmpl, key.Public(), key)
 	must(t, err)
 	cert, err := x509.ParseCertificate(der)
@@ -233,10 +239,12 @@ func TestTLS(t *testing.T) {
 	t.Parallel()
 	cert, pool := certificate(t)
 	h := start(t, hub.Config{}, &tls.Config{Certificates: []tls.Certificate{cert}, MinVersion: tls.VersionTLS13})
-	c, err := dialErr(h.agents, "agent.1", amqp.Config{TLSClientConfig: &tls.Config{RootCAs: pool, ServerName: bus.ServerName}})
+	c, err := dialErr(h.agents, "agent.1",
+		amqp.Config{TLSClientConfig: &tls.Config{RootCAs: pool, ServerName: bus.ServerName}})
 	must(t, err)
 	must(t, c.Close())
-	if _, err := dialErr(h.agents, "agent.1", amqp.Config{TLSClientConfig: &tls.Config{RootCAs: pool, ServerName: "other"}}); err == nil {
+	if _, err := dialErr(h.agents, "agent.1",
+		amqp.Config{TLSClientConfig: &tls.Config{RootCAs: pool, ServerName: "other"}}); err == nil {
 		t.Error("a certificate for another name was accepted")
 	}
 	if _, err := dialErr(h.agents, "agent.1", amqp.Config{Dial: amqp.DefaultDial(time.Minute)}); err == nil {
@@ -260,7 +268,10 @@ func TestSlowReader(t *testing.T) {
 	defer func() { _ = nc.Close() }()
 	stuck := &stuckReader{Conn: nc, release: make(chan struct{})}
 	defer close(stuck.release)
-	c, err := dialErr(h.agents, "agent.1", amqp.Config{Heartbeat: time.Minute, Dial: func(string, string) (net.Conn, error) { return stuck, nil }})
+	c, err := dialErr(h.agents, "agent.1", amqp.Config{
+		Heartbeat: time.Minute,
+		Dial:      func(string, string) (net.Conn, error) { return stuck, nil },
+	})
 	must(t, err)
 	ch := channel(t, c)
 	_, err = ch.Consume(bus.AgentQueue("1"), "", true, false, false, false, nil)
@@ -268,7 +279,8 @@ func TestSlowReader(t *testing.T) {
 	stuck.stick()
 	body := bytes.Repeat([]byte("x"), 1<<20)
 	for range 48 {
-		confirm, err := o.PublishWithDeferredConfirmWithContext(t.Context(), bus.ExchangeOrders, "1", false, false, amqp.Publishing{Body: body})
+		confirm, err := o.PublishWithDeferredConfirmWithContext(t.Context(), bus.ExchangeOrders, "1",
+			false, false, amqp.Publishing{Body: body})
 		must(t, err)
 		if !confirm.Wait() {
 			t.Fatal("not confirmed")
@@ -324,7 +336,8 @@ func TestFaults(t *testing.T) {
 	from, err := o.Consume(bus.AgentQueue("1"), "", true, false, false, false, nil)
 	must(t, err)
 	publish := func(body string) {
-		c, err := o.PublishWithDeferredConfirmWithContext(t.Context(), bus.ExchangeOrders, "1", true, false, amqp.Publishing{Body: []byte(body)})
+		c, err := o.PublishWithDeferredConfirmWithContext(t.Context(), bus.ExchangeOrders, "1", true,
+			false, amqp.Publishing{Body: []byte(body)})
 		must(t, err)
 		if !c.Wait() {
 			t.Error("not confirmed")

@@ -23,7 +23,12 @@ func fuzzChannel(t testing.TB, user string) *channel {
 	})
 	c := newConn(h, here, nil, user == bus.UserOrchestrator)
 	c.identity, _ = bus.ParseUser(user)
-	h.queues["agent.1"] = &queue{name: "agent.1", maxLength: -1, bindings: make(map[binding]bool), payer: payer{shares: h.toAgents, path: []string{"agent.1"}}}
+	h.queues["agent.1"] = &queue{
+		name:      "agent.1",
+		maxLength: -1,
+		bindings:  make(map[binding]bool),
+		payer:     payer{shares: h.toAgents, path: []string{"agent.1"}},
+	}
 	ch := newChannel(c, 1)
 	c.channels[1] = ch
 	return ch
@@ -74,8 +79,12 @@ func TestProtocolErrors(t *testing.T) {
 		{"immediate", codeNotImplemented, func(ch *channel) *amqpError {
 			return ch.method(basicPublish, &decoder{b: (&encoder{}).short(0).shortstr("").shortstr("agent.1").octet(2).b})
 		}},
-		{"arguments cut", codeSyntaxError, func(ch *channel) *amqpError { return ch.method(queueDeclare, &decoder{b: []byte{0, 0, 9}}) }},
-		{"flow off", codeNotImplemented, func(ch *channel) *amqpError { return ch.method(channelFlow, &decoder{b: []byte{0}}) }},
+		{"arguments cut", codeSyntaxError, func(ch *channel) *amqpError {
+			return ch.method(queueDeclare, &decoder{b: []byte{0, 0, 9}})
+		}},
+		{"flow off", codeNotImplemented, func(ch *channel) *amqpError {
+			return ch.method(channelFlow, &decoder{b: []byte{0}})
+		}},
 		{"consumer tag twice", codeNotAllowed, func(ch *channel) *amqpError {
 			consume := (&encoder{}).short(0).shortstr("agent.1").shortstr("t").octet(0).table().b
 			if e := ch.method(basicConsume, &decoder{b: consume}); e != nil {

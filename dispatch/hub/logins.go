@@ -18,8 +18,8 @@ import (
 // errShed ends a connection that got no turn to log in.
 var errShed = errors.New("the hub is busy: the login was shed")
 
-// loginQueue lets connections wait for their handshake. Organizations take turns, and within each of them addresses do. All
-// connections that name no organization count as one.
+// loginQueue lets connections wait for their handshake. Organizations take turns, and within each of them addresses do.
+// All connections that name no organization count as one.
 type loginQueue struct {
 	places        *limits.Shares
 	addresses     *limits.Turns // one connection of each address in an organization waits for the organization's turn
@@ -29,8 +29,10 @@ type loginQueue struct {
 
 func newLoginQueue(l limits.Limits) *loginQueue {
 	return &loginQueue{
-		places: limits.NewShares(l.SilentConnections), rate: newLimiter(l.LoginsPerSecond),
-		addresses: limits.NewTurns(math.MaxInt, 1, math.MaxInt), organizations: limits.NewTurns(1, 1, math.MaxInt),
+		places:        limits.NewShares(l.SilentConnections),
+		rate:          newLimiter(l.LoginsPerSecond),
+		addresses:     limits.NewTurns(math.MaxInt, 1, math.MaxInt),
+		organizations: limits.NewTurns(1, 1, math.MaxInt),
 	}
 }
 
@@ -52,14 +54,14 @@ func (q *loginQueue) wait(ctx context.Context, organization, address string, max
 		return false
 	}
 	defer release()
-	// All that is ready to run goes first, such as the messages of connected agents. So a busy node begins one login in each pass
-	// through its work, and the passes stay short however slow it is.
+	// All that is ready to run goes first, such as the messages of connected agents. So a busy node begins one login in
+	// each pass through its work, and the passes stay short however slow it is.
 	runtime.Gosched()
 	return q.rate.wait(ctx, maxWait) // not with waiting: in a long queue, that has nearly ended when the turn comes
 }
 
-// waitForTurn waits until the handshake of a connection may begin, which then gets its whole time. It returns errShed if the peer
-// should try another hub, or later. organization is the one that the peer claims, or "".
+// waitForTurn waits until the handshake of a connection may begin, which then gets its whole time. It returns errShed
+// if the peer should try another hub, or later. organization is the one that the peer claims, or "".
 func (c *conn) waitForTurn(ctx context.Context, organization string) error {
 	h := c.hub
 	h.mu.Lock()
@@ -86,9 +88,9 @@ func (c *conn) waitForTurn(ctx context.Context, organization string) error {
 // connKey is the key of the *conn in the context of its TLS handshake.
 type connKey struct{}
 
-// serverTLS returns settings with which a connection waits for its turn between the peer's hello and all cryptography. If the hub
-// accepts streams, they also accept wire.StreamProtocol. Other clients get no list of protocols, since TLS would refuse those that
-// name another one.
+// serverTLS returns settings with which a connection waits for its turn between the peer's hello and all cryptography.
+// If the hub accepts streams, they also accept wire.StreamProtocol. Other clients get no list of protocols, since TLS
+// would refuse those that name another one.
 func (h *Hub) serverTLS(config *tls.Config) *tls.Config {
 	all := config.Clone()
 	streams := config.Clone()
@@ -106,7 +108,8 @@ func (h *Hub) serverTLS(config *tls.Config) *tls.Config {
 	return all
 }
 
-// claimedOrganization returns the organization that a hello names, if it exists. Otherwise each invented name would get its turns.
+// claimedOrganization returns the organization that a hello names, if it exists. Otherwise each invented name would get
+// its turns.
 func (h *Hub) claimedOrganization(protocols []string) string {
 	if len(protocols) == 0 || h.cfg.IsOrganization == nil {
 		return ""

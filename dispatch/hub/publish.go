@@ -76,7 +76,8 @@ func (ch *channel) checkIncoming() *amqpError {
 	}
 	if c.payer != nil && c.payer.exceeds() {
 		c.hub.report(c, "bytes of messages")
-		return amqpErrorf(codeResourceError, "the messages of user '%s' take more than its share of the broker's memory", c.identity.User)
+		return amqpErrorf(codeResourceError,
+			"the messages of user '%s' take more than its share of the broker's memory", c.identity.User)
 	}
 	return nil
 }
@@ -95,7 +96,8 @@ func (ch *channel) header(in *incoming, payload []byte) *amqpError {
 	}
 	user := ch.conn.identity.User
 	if props.userID != "" && props.userID != user && !ch.conn.trusted {
-		return amqpErrorf(codePreconditionFailed, "user_id property set to '%.80s' but authenticated user was '%s'", props.userID, user)
+		return amqpErrorf(codePreconditionFailed,
+			"user_id property set to '%.80s' but authenticated user was '%s'", props.userID, user)
 	}
 	in.headed = true
 	in.size = size
@@ -110,8 +112,15 @@ func (ch *channel) header(in *incoming, payload []byte) *amqpError {
 // complete handles a complete message and confirms it.
 func (ch *channel) complete(in *incoming) {
 	ch.dropIncoming()
-	m := &message{exchange: in.exchange, key: in.key, props: in.props.raw, body: in.body, payer: ch.conn.payer,
-		ttl: in.props.expiration, hasTTL: in.props.expires}
+	m := &message{
+		exchange: in.exchange,
+		key:      in.key,
+		props:    in.props.raw,
+		body:     in.body,
+		payer:    ch.conn.payer,
+		ttl:      in.props.expiration,
+		hasTTL:   in.props.expires,
+	}
 	h := ch.conn.hub
 	beat := ch.conn.peekHeartbeat(m)
 	h.mu.Lock()
@@ -224,7 +233,8 @@ func (ch *channel) consume(d *decoder) *amqpError {
 	case ch.consumers[a.tag] != nil:
 		return amqpErrorf(codeNotAllowed, "attempt to reuse consumer tag '%.100s'", a.tag)
 	case !ch.conn.trusted && len(q.consumers) >= h.cfg.Limits.ConsumersPerQueue:
-		return amqpErrorf(codePreconditionFailed, "queue '%s' has too many consumers: the limit is %d", q.name, h.cfg.Limits.ConsumersPerQueue)
+		return amqpErrorf(codePreconditionFailed, "queue '%s' has too many consumers: the limit is %d",
+			q.name, h.cfg.Limits.ConsumersPerQueue)
 	case len(q.consumers) > 0 && (a.exclusive || q.consumers[0].exclusive):
 		return amqpErrorf(codeAccessRefused, "queue '%s' in vhost '/' in exclusive use", q.name)
 	}
@@ -280,7 +290,8 @@ func (ch *channel) get(d *decoder) *amqpError {
 		return nil
 	}
 	if !noAck && len(ch.unacked) >= h.cfg.Limits.UnackedMessages {
-		return amqpErrorf(codePreconditionFailed, "%d messages without an acknowledgement: that is the limit", len(ch.unacked))
+		return amqpErrorf(codePreconditionFailed,
+			"%d messages without an acknowledgement: that is the limit", len(ch.unacked))
 	}
 	en := q.pop()
 	var by *consumer

@@ -49,8 +49,14 @@ type exchange struct {
 }
 
 func newExchange(name, kind string, durable, autoDelete bool) *exchange {
-	return &exchange{name: name, kind: kind, durable: durable, autoDelete: autoDelete,
-		bindings: make(map[string]map[*queue]bool), patterns: make(map[string][]string)}
+	return &exchange{
+		name:       name,
+		kind:       kind,
+		durable:    durable,
+		autoDelete: autoDelete,
+		bindings:   make(map[string]map[*queue]bool),
+		patterns:   make(map[string][]string),
+	}
 }
 
 func (e *exchange) bind(q *queue, key string) {
@@ -192,7 +198,8 @@ func (q *queue) setArgs(args table) *amqpError {
 			q.hasTTL = true
 		case "x-overflow":
 			if value != "drop-head" {
-				return amqpErrorf(codePreconditionFailed, "invalid arg 'x-overflow' for queue '%s': only drop-head is supported", q.name)
+				return amqpErrorf(codePreconditionFailed,
+					"invalid arg 'x-overflow' for queue '%s': only drop-head is supported", q.name)
 			}
 		case "x-queue-type":
 			if value != "classic" && value != "quorum" {
@@ -255,8 +262,8 @@ func (q *queue) count(m *message, n int) {
 	}
 }
 
-// makeRoom reports whether a queue can take a message. Messages from a user never displace those of others. For one from the
-// orchestrator, the oldest messages are dropped.
+// makeRoom reports whether a queue can take a message. Messages from a user never displace those of others. For one
+// from the orchestrator, the oldest messages are dropped.
 func (h *Hub) makeRoom(q *queue, m *message) bool {
 	if m.payer != nil {
 		if q.places == nil && q.maxLength >= 0 {
@@ -343,7 +350,8 @@ func (h *Hub) deliver(q *queue) {
 		tag := c.ch.track(e, q, c)
 		h.stats.Delivered++
 		c.ch.conn.out.add(func(b []byte) []byte {
-			m := basicDeliver.begin().shortstr(c.tag).longlong(tag).bit(e.redelivered).shortstr(e.msg.exchange).shortstr(e.msg.key)
+			m := basicDeliver.begin().shortstr(c.tag).longlong(tag).bit(e.redelivered).
+				shortstr(e.msg.exchange).shortstr(e.msg.key)
 			b = appendFrame(b, frameMethod, c.ch.id, m.b)
 			return appendContent(b, c.ch.id, e.msg, c.ch.conn.frameMax)
 		})

@@ -22,9 +22,11 @@ type heartbeat struct {
 	wire.Repeat
 }
 
-// peekHeartbeat returns nil unless m is a heartbeat, and the hub reports repeats. The digest is "" if m is too large or invalid.
+// peekHeartbeat returns nil unless m is a heartbeat, and the hub reports repeats. The digest is "" if m is too large or
+// invalid.
 func (c *conn) peekHeartbeat(m *message) *heartbeat {
-	if c.hub.cfg.ReportRepeats == 0 || c.identity.Role != bus.RoleAgent || m.key != bus.RoutingKey(c.identity.ID, bus.TopicPresence) {
+	if c.hub.cfg.ReportRepeats == 0 || c.identity.Role != bus.RoleAgent ||
+		m.key != bus.RoutingKey(c.identity.ID, bus.TopicPresence) {
 		return nil
 	}
 	if m.size() > maxKeptHeartbeat {
@@ -35,8 +37,8 @@ func (c *conn) peekHeartbeat(m *message) *heartbeat {
 	return b
 }
 
-// holdRepeat reports whether the next report has the heartbeat, so that it need not be routed. A second one before that report is
-// routed, so the leader notices agents that send too many. The caller holds Hub.mu.
+// holdRepeat reports whether the next report has the heartbeat, so that it need not be routed. A second one before that
+// report is routed, so the leader notices agents that send too many. The caller holds Hub.mu.
 func (h *Hub) holdRepeat(c *conn, b *heartbeat) bool {
 	repeats := b.Digest != "" && b.Digest == c.lastBeat.Digest && !h.repeating[c]
 	c.lastBeat = *b

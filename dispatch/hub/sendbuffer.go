@@ -81,7 +81,8 @@ func (s *sendBuffer) discard() {
 	s.hold(-s.held)
 }
 
-// full reports whether the peer reads too slowly: the data for it exceeds a limit, or its share of the memory for messages.
+// full reports whether the peer reads too slowly: the data for it exceeds a limit, or its share of the memory for
+// messages.
 func (s *sendBuffer) full() bool {
 	s.mu.Lock()
 	defer s.mu.Unlock()

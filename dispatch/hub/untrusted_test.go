@@ -33,22 +33,34 @@ func TestMalformedInputEndsConnection(t *testing.T) {
 			send string
 			want string // part of the response
 		}{
-			"http":             {"GET / HTTP/1.1\r\nHost: x\r\n\r\n", header},
-			"old AMQP":         {"AMQP\x00\x01\x00\x00", header},
-			"silence":          {"", ""},
-			"half a header":    {"AMQP", ""},
-			"header, silence":  {header, "capabilities"},
-			"frame of 4 GiB":   {header + "\x01\x00\x00\xff\xff\xff\xff", "FRAME_ERROR"},
-			"frame too large":  {header + "\x01\x00\x00\x00\x00\x10\x00", "FRAME_ERROR"},
-			"unknown type":     {header + frame(7, 0, "x"), "FRAME_ERROR"},
-			"no end":           {header + "\x01\x00\x00\x00\x00\x00\x04\x00\x0a\x00\x0b!", "FRAME_ERROR"},
-			"wrong method":     {header + frame(1, 0, "\x00\x3c\x00\x28"), "COMMAND_INVALID"},
-			"another channel":  {header + frame(1, 5, "\x00\x0a\x00\x0b"), "COMMAND_INVALID"},
-			"arguments cut":    {header + frame(1, 0, "\x00\x0a\x00\x0b\x00\x00\x00\xff"), "SYNTAX_ERROR"},
-			"nested tables":    {header + frame(1, 0, "\x00\x0a\x00\x0b"+nested(40)+"\x05PLAIN\x00\x00\x00\x00\x00"), "SYNTAX_ERROR"},
-			"other mechanism":  {header + frame(1, 0, "\x00\x0a\x00\x0b\x00\x00\x00\x00\x08EXTERNAL\x00\x00\x00\x00\x00"), "ACCESS_REFUSED"},
-			"bad plain":        {header + frame(1, 0, "\x00\x0a\x00\x0b\x00\x00\x00\x00\x05PLAIN\x00\x00\x00\x01x\x00"), "ACCESS_REFUSED"},
-			"password missing": {header + frame(1, 0, "\x00\x0a\x00\x0b\x00\x00\x00\x00\x05PLAIN\x00\x00\x00\x09\x00agent.1\x00\x00"), "ACCESS_REFUSED"},
+			"http":            {"GET / HTTP/1.1\r\nHost: x\r\n\r\n", header},
+			"old AMQP":        {"AMQP\x00\x01\x00\x00", header},
+			"silence":         {"", ""},
+			"half a header":   {"AMQP", ""},
+			"header, silence": {header, "capabilities"},
+			"frame of 4 GiB":  {header + "\x01\x00\x00\xff\xff\xff\xff", "FRAME_ERROR"},
+			"frame too large": {header + "\x01\x00\x00\x00\x00\x10\x00", "FRAME_ERROR"},
+			"unknown type":    {header + frame(7, 0, "x"), "FRAME_ERROR"},
+			"no end":          {header + "\x01\x00\x00\x00\x00\x00\x04\x00\x0a\x00\x0b!", "FRAME_ERROR"},
+			"wrong method":    {header + frame(1, 0, "\x00\x3c\x00\x28"), "COMMAND_INVALID"},
+			"another channel": {header + frame(1, 5, "\x00\x0a\x00\x0b"), "COMMAND_INVALID"},
+			"arguments cut":   {header + frame(1, 0, "\x00\x0a\x00\x0b\x00\x00\x00\xff"), "SYNTAX_ERROR"},
+			"nested tables": {
+				header + frame(1, 0, "\x00\x0a\x00\x0b"+nested(40)+"\x05PLAIN\x00\x00\x00\x00\x00"),
+				"SYNTAX_ERROR",
+			},
+			"other mechanism": {
+				header + frame(1, 0, "\x00\x0a\x00\x0b\x00\x00\x00\x00\x08EXTERNAL\x00\x00\x00\x00\x00"),
+				"ACCESS_REFUSED",
+			},
+			"bad plain": {
+				header + frame(1, 0, "\x00\x0a\x00\x0b\x00\x00\x00\x00\x05PLAIN\x00\x00\x00\x01x\x00"),
+				"ACCESS_REFUSED",
+			},
+			"password missing": {
+				header + frame(1, 0, "\x00\x0a\x00\x0b\x00\x00\x00\x00\x05PLAIN\x00\x00\x00\x09\x00agent.1\x00\x00"),
+				"ACCESS_REFUSED",
+			},
 		} {
 			t.Run(name, func(t *testing.T) {
 				t.Parallel()
@@ -122,7 +134,8 @@ func TestLimits(t *testing.T) {
 	orchestrator := channel(t, dial(t, h.trusted, "o"))
 	must(t, orchestrator.ExchangeDeclare(bus.ExchangeEnroll, "direct", true, false, false, false, nil))
 	closed := ch.NotifyClose(make(chan *amqp.Error, 1))
-	must(t, ch.PublishWithContext(t.Context(), bus.ExchangeEnroll, bus.KeyEnroll, false, false, amqp.Publishing{Body: make([]byte, 1001)}))
+	must(t, ch.PublishWithContext(t.Context(), bus.ExchangeEnroll, bus.KeyEnroll, false, false,
+		amqp.Publishing{Body: make([]byte, 1001)}))
 	if e := receive(t, closed); e.Code != 406 {
 		t.Errorf("closed with %v", e)
 	}

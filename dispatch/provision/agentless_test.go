@@ -16,7 +16,11 @@ import (
 func (w *fixture) addAgentlessHost() {
 	w.addHost("win", "P")
 	w.do(func(tx *state.Tx) error {
-		doc := model.Distribution{Name: "win", Files: []model.File{{Name: "user-data"}}, Settings: []model.Setting{{Key: "image", Value: []byte(`"win.qcow2"`)}}}
+		doc := model.Distribution{
+			Name:     "win",
+			Files:    []model.File{{Name: "user-data"}},
+			Settings: []model.Setting{{Key: "image", Value: []byte(`"win.qcow2"`)}},
+		}
 		if _, err := orchestrate.CreateDistribution(tx, w.org, doc, "windows"); err != nil {
 			return err
 		}
@@ -40,7 +44,13 @@ func TestAgentlessHostIsReadyAfterDoneAndItsTokenEnrollsNothing(t *testing.T) {
 		w.report(id, "started")
 		w.want(model.HostProvisioning, model.InstanceStarting, "its first boot is to report done")
 		err := w.db.Update(context.Background(), func(tx *state.Tx) error {
-			_, err := orchestrate.Enroll(tx, orchestrate.Enrollment{TokenID: h.tokens[id], AgentID: "a", PublicKey: make([]byte, 32), SealingKey: make([]byte, 32), Name: "a"})
+			_, err := orchestrate.Enroll(tx, orchestrate.Enrollment{
+				TokenID:    h.tokens[id],
+				AgentID:    "a",
+				PublicKey:  make([]byte, 32),
+				SealingKey: make([]byte, 32),
+				Name:       "a",
+			})
 			return err
 		})
 		if err == nil {
@@ -62,7 +72,8 @@ func TestAgentlessHostFailsOrTimesOutAndALateDoneMakesItReady(t *testing.T) {
 	t.Parallel()
 	for want, fail := range map[string]func(w *fixture, id string){
 		"the first boot has failed": func(w *fixture, id string) { w.report(id, "failed") },
-		"not reported done within 1h0m0s (setting provision.timeout). It has to run its user data or answer file, and to reach http://192.0.2.9:8000": func(*fixture, string) {
+		"not reported done within 1h0m0s (setting provision.timeout). It has to run its user data or answer file, " +
+			"and to reach http://192.0.2.9:8000": func(*fixture, string) {
 			pass(61 * time.Minute)
 		},
 	} {

@@ -66,11 +66,13 @@ func (j *job) attempt(ctx context.Context, view *state.View, w *model.MachineWor
 	failure := a.failed(err)
 	failure.Handle = answer.Handle
 	failure.Gone = answer.Gone
-	j.cfg.Log.Warn("a driver failed", "instance", j.id, "host", w.Name, "do", w.Do, "attempt", w.Attempts+1, "final", failure.Final, "error", failure.Error)
+	j.cfg.Log.Warn("a driver failed", "instance", j.id, "host", w.Name, "do", w.Do, "attempt", w.Attempts+1,
+		"final", failure.Final, "error", failure.Error)
 	return failure
 }
 
-// withLimitsResumed returns work whose time limits count from the end of its organization's last suspension, if that is later.
+// withLimitsResumed returns work whose time limits count from the end of its organization's last suspension, if that is
+// later.
 func withLimitsResumed(r state.Reader, w model.MachineWork) *model.MachineWork {
 	if !w.Since.IsZero() {
 		w.Since = lookup.LimitStart(r, w.OrgID, w.Since)
@@ -82,7 +84,9 @@ func withLimitsResumed(r state.Reader, w model.MachineWork) *model.MachineWork {
 // failed converts an error, with the delay before the next attempt.
 func (a *attempt) failed(err error) result {
 	return result{
-		Error: plan.MaskMachineOutput(a.view, a.w.HostID, model.CutText(err.Error(), maxError)), Final: drivers.IsFinal(err), Inputs: a.cfg.inputs(a.view, a.w),
+		Error:      plan.MaskMachineOutput(a.view, a.w.HostID, model.CutText(err.Error(), maxError)),
+		Final:      drivers.IsFinal(err),
+		Inputs:     a.cfg.inputs(a.view, a.w),
 		RetryAfter: min(a.cfg.MinBackoff<<min(a.w.Attempts, 16), a.cfg.MaxBackoff),
 	}
 }
@@ -227,7 +231,8 @@ func (a *attempt) awaitAgent(ctx context.Context) result {
 	case drivers.Running:
 		answer.Next = model.StepEnroll
 		answer.Booted = a.w.Do == model.ActionAttach
-		if time.Since(a.w.Since) > silenceLimit && m.Properties["ip.eth0"] == "" && (a.cfg.ConsoleTail == nil || a.cfg.ConsoleTail(a.id) == "") {
+		if time.Since(a.w.Since) > silenceLimit && m.Properties["ip.eth0"] == "" &&
+			(a.cfg.ConsoleTail == nil || a.cfg.ConsoleTail(a.id) == "") {
 			text = m.Reason
 		}
 		if m.Properties["ip.eth0"] != "" && a.driver.Describe().Connection != "" && !a.agentless() {
@@ -256,7 +261,10 @@ func (a *attempt) timedOut(limit time.Duration) result {
 			text += ", and for downloads " + u.Scheme + "://" + u.Host + " (--public-url)"
 		}
 	}
-	return result{Final: true, Error: text + ".\nSee muster machine console; the host becomes ready once the agent enrolls"}
+	return result{
+		Final: true,
+		Error: text + ".\nSee muster machine console; the host becomes ready once the agent enrolls",
+	}
 }
 
 // firstBootTimedOut returns the failure of an agentless machine whose report is overdue.
@@ -269,7 +277,10 @@ func (a *attempt) firstBootTimedOut(limit time.Duration) result {
 		node, _ := a.cfg.Addresses()
 		text += ".\nIt has to run its user data or answer file, and to reach " + node + " (server option --public-url)"
 	}
-	return result{Final: true, Error: text + ".\nSee muster machine console; the host becomes ready once the report arrives"}
+	return result{
+		Final: true,
+		Error: text + ".\nSee muster machine console; the host becomes ready once the report arrives",
+	}
 }
 
 func (a *attempt) agentless() bool {
@@ -335,7 +346,8 @@ func (a *attempt) power(ctx context.Context) (result, error) {
 	case answer.State == wanted && a.w.Do == model.ActionReboot && agents.AwaitsRestart(a.view, a.w.HostID, a.w.Begun):
 		answer.Next = model.StepBoot
 		if !a.w.Since.IsZero() && time.Since(a.w.Since) >= patch.DefaultTimeout {
-			answer.Error = fmt.Sprintf("reboot: the agent is not back after %s: see muster machine console", patch.DefaultTimeout)
+			answer.Error = fmt.Sprintf("reboot: the agent is not back after %s: see muster machine console",
+				patch.DefaultTimeout)
 			answer.Final = true
 		}
 	case answer.State == wanted:
@@ -352,8 +364,8 @@ func (a *attempt) power(ctx context.Context) (result, error) {
 	return answer, err
 }
 
-// cleanUpAfterStop deletes what a running machine still needed of its token. The volumes are empty, so an error only leaves them
-// for the next stop.
+// cleanUpAfterStop deletes what a running machine still needed of its token. The volumes are empty, so an error only
+// leaves them for the next stop.
 func (a *attempt) cleanUpAfterStop(ctx context.Context, now model.InstanceState) {
 	i, exists := state.Get[model.InstanceRow](a.view, a.w.HostID)
 	if cleaner, ok := a.driver.(drivers.Cleaner); ok && now == model.InstanceStopped && exists && !i.Provisioning {
@@ -363,9 +375,15 @@ func (a *attempt) cleanUpAfterStop(ctx context.Context, now model.InstanceState)
 
 // resultOf converts a driver's response. A machine that is gone or has failed is a final error.
 func resultOf(m drivers.Machine) result {
-	answer := result{Handle: m.Handle, MachineStatus: orchestrate.MachineStatus{
-		State: stateOf(m.State), Gone: m.State == drivers.Gone, Reason: m.Reason, Properties: m.Properties,
-	}}
+	answer := result{
+		Handle: m.Handle,
+		MachineStatus: orchestrate.MachineStatus{
+			State:      stateOf(m.State),
+			Gone:       m.State == drivers.Gone,
+			Reason:     m.Reason,
+			Properties: m.Properties,
+		},
+	}
 	switch m.State {
 	case drivers.Gone:
 		answer.Error = orchestrate.DeletedOnPlatform

@@ -26,8 +26,11 @@ func (d DriverQueries) CallFor(r state.Reader, i *model.InstanceRow) (drivers.Dr
 	return d.callOf(r, &model.MachineWork{InstanceID: i.ID, OrgID: i.OrgID, HostID: i.HostID, PlatformID: i.PlatformID})
 }
 
-// platformCall returns the driver of a platform and a call about no machine. hostID names whose settings apply, or is "".
-func (d DriverQueries) platformCall(r state.Reader, p *model.PlatformRow, hostID string) (drivers.Driver, drivers.Call, error) {
+// platformCall returns the driver of a platform and a call about no machine. hostID names whose settings apply, or is
+// "".
+func (d DriverQueries) platformCall(
+	r state.Reader, p *model.PlatformRow, hostID string,
+) (drivers.Driver, drivers.Call, error) {
 	return d.callOf(r, &model.MachineWork{OrgID: p.OrgID, PlatformID: p.ID, HostID: hostID})
 }
 
@@ -71,7 +74,8 @@ func (d DriverQueries) callOf(r state.Reader, w *model.MachineWork) (drivers.Dri
 	}
 	for _, key := range driver.Describe().PlatformOnly {
 		if textOf(c.Settings[key]) != textOf(valueAt(r, platformOwners(p), key)) {
-			return nil, c, model.Errorf(model.Conflict, "%s: only the platform or its organization may set this: delete it from the host and its environment", key)
+			return nil, c, model.Errorf(model.Conflict,
+				"%s: only the platform or its organization may set this: delete it from the host and its environment", key)
 		}
 	}
 	if _, physical := driver.(drivers.Booter); physical && w.HostID != "" {
@@ -88,7 +92,10 @@ func (d DriverQueries) callOf(r state.Reader, w *model.MachineWork) (drivers.Dri
 
 // organizationCall returns a call with what follows from the organization.
 func (d DriverQueries) organizationCall(r state.Reader, orgID string) drivers.Call {
-	c := drivers.Call{Owner: drivers.Owner{Cluster: d.ClusterID(), Organization: orgID}, Settings: map[string]json.RawMessage{}}
+	c := drivers.Call{
+		Owner:    drivers.Owner{Cluster: d.ClusterID(), Organization: orgID},
+		Settings: map[string]json.RawMessage{},
+	}
 	c.Memory = d.Memory
 	if d.Reach != nil {
 		c.Reach = d.Reach(lookup.OrganizationName(r, orgID))
@@ -106,8 +113,8 @@ func (d DriverQueries) choose(class string, given map[string]bool) (drivers.Driv
 	return driver, ok
 }
 
-// settingOwners returns whose settings apply to a host's machine on a platform; later ones take precedence. A machine is
-// also destroyed after its host was deleted or has left the platform.
+// settingOwners returns whose settings apply to a host's machine on a platform; later ones take precedence. A machine
+// is also destroyed after its host was deleted or has left the platform.
 func settingOwners(r state.Reader, p *model.PlatformRow, hostID string) []model.Owner {
 	if attachment, current, err := lookup.PlatformOf(r, p.OrgID, hostID); err == nil && current.ID == p.ID {
 		return []model.Owner{lookup.OwnerOf(attachment)}
@@ -177,7 +184,9 @@ func (d DriverQueries) inputs(r state.Reader, w *model.MachineWork) string {
 }
 
 // enrollLimit returns how long a machine may take from its start to the enrollment of its agent; 0 is no limit.
-func enrollLimit(r state.Reader, w *model.MachineWork, about drivers.Description, c drivers.Call) (time.Duration, error) {
+func enrollLimit(
+	r state.Reader, w *model.MachineWork, about drivers.Description, c drivers.Call,
+) (time.Duration, error) {
 	_, dist := distributionOf(r, w)
 	if text := cmp.Or(textOf(dist[timeoutSetting]), textOf(c.Settings[timeoutSetting])); text != "" {
 		limit, err := time.ParseDuration(text + "m")

@@ -80,7 +80,8 @@ func TestOnlyPlatformAndOrganizationChooseWhereCredentialsGo(t *testing.T) {
 		s.expectFinding(refusal, false, put(o, elsewhere))
 	}
 	unknown := model.Platform{Name: "p", Driver: model.Driver{ClassName: "program.none"}}
-	if err := s.Test(t.Context(), s.DB.Local(), s.Org, unknown, false, nil); !strings.Contains(fmt.Sprint(err), "--driver-dir") {
+	if err := s.Test(t.Context(), s.DB.Local(), s.Org, unknown, false,
+		nil); !strings.Contains(fmt.Sprint(err), "--driver-dir") {
 		t.Errorf("a platform of a missing program: %v", err)
 	}
 }

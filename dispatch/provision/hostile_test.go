@@ -20,9 +20,16 @@ func TestErrorsOfDriversRevealNeitherSecretsNorAddresses(t *testing.T) {
 	onHypervisor(t, func(w *fixture, h *fakeHypervisor) {
 		link := model.ToJSON(`${_report_url?keep_after("boot/")}`)
 		w.do(func(tx *state.Tx) error {
-			_, err := orchestrate.CreateDistribution(tx, w.org, model.Distribution{Name: "D", Settings: []model.Setting{
-				{Key: "image", Value: link}, {Key: "cmdline", Value: link}, {Key: "mirror", Value: []byte(`"hunter2"`), Schema: []byte(`{"secret":true}`)},
-			}}, "")
+			_, err := orchestrate.CreateDistribution(tx, w.org, model.Distribution{
+				Name: "D",
+				Settings: []model.Setting{
+					{Key: "image", Value: link}, {Key: "cmdline", Value: link}, {
+						Key:    "mirror",
+						Value:  []byte(`"hunter2"`),
+						Schema: []byte(`{"secret":true}`),
+					},
+				},
+			}, "")
 			if err == nil {
 				_, err = orchestrate.SetDistribution(tx, w.org, w.host, model.DistributionContext{Distribution: "D"})
 			}
@@ -46,7 +53,10 @@ func TestChangingPropertiesCauseNoFloodOfCommits(t *testing.T) {
 	onHypervisor(t, func(w *fixture, h *fakeHypervisor) {
 		var calls atomic.Int32
 		h.prepare = func(context.Context, drivers.Call, drivers.Spec) (drivers.Machine, error) {
-			return drivers.Machine{State: drivers.Preparing, Properties: map[string]string{"name": fmt.Sprint(min(calls.Add(1), 100))}}, nil
+			return drivers.Machine{
+				State:      drivers.Preparing,
+				Properties: map[string]string{"name": fmt.Sprint(min(calls.Add(1), 100))},
+			}, nil
 		}
 		w.provision()
 		pass(10 * time.Second)

@@ -35,11 +35,17 @@ func (d *Duty) followHypervisors(ctx context.Context) {
 // agentOf returns the way to the hypervisor that a grant allows. The grant may be nil.
 func (d DriverQueries) agentOf(r state.Reader, grant *model.HypervisorGrant) *drivers.Agent {
 	if grant == nil {
-		return &drivers.Agent{Problem: "an administrator of the hypervisor's host must set this on the platform, as ENVIRONMENT/HOST; after an import, set it again"}
+		return &drivers.Agent{
+			Problem: "an administrator of the hypervisor's host must set this on the platform, as ENVIRONMENT/HOST; " +
+				"after an import, set it again",
+		}
 	}
 	host, ok := state.Get[model.HostRow](r, grant.HostID)
 	if !ok {
-		return &drivers.Agent{Problem: "the host of the hypervisor was deleted: if its machine has enrolled again, an administrator of the new host must set this again"}
+		return &drivers.Agent{
+			Problem: "the host of the hypervisor was deleted: if its machine has enrolled again, an administrator of the new " +
+				"host must set this again",
+		}
 	}
 	a := &drivers.Agent{Host: host.Name}
 	name := orchestrate.HostPath(r, host)
@@ -51,9 +57,11 @@ func (d DriverQueries) agentOf(r state.Reader, grant *model.HypervisorGrant) *dr
 	case !enrolled:
 		a.Problem = fmt.Sprintf("the host %s has no agent: enroll its machine", name)
 	case agent.ID != grant.AgentID:
-		a.Problem = fmt.Sprintf("the agent of %s has enrolled after this was set: an administrator of the host must set it again", name)
+		a.Problem = fmt.Sprintf(
+			"the agent of %s has enrolled after this was set: an administrator of the host must set it again", name)
 	case a.URI == "":
-		a.Problem = fmt.Sprintf("the agent of %s reports no hypervisor: write hypervisor: qemu:///system to its /etc/muster-agent/agent.yaml, and restart it", name)
+		a.Problem = fmt.Sprintf("the agent of %s reports no hypervisor: write hypervisor: "+
+			"qemu:///system to its /etc/muster-agent/agent.yaml, and restart it", name)
 	}
 	a.Dial = func(ctx context.Context, vncPort int) (net.Conn, error) {
 		conn, err := d.DialHypervisor(ctx, agent, vncPort)
@@ -65,9 +73,11 @@ func (d DriverQueries) agentOf(r state.Reader, grant *model.HypervisorGrant) *dr
 	return a
 }
 
-// requestedAgent returns the way to the hypervisor of a platform that does not exist yet, and nil for other drivers. Errors: those
-// of orchestrate.HypervisorHost.
-func (d DriverQueries) requestedAgent(r state.Reader, orgID string, doc model.Platform, manages orchestrate.Manages) (*drivers.Agent, error) {
+// requestedAgent returns the way to the hypervisor of a platform that does not exist yet, and nil for other drivers.
+// Errors: those of orchestrate.HypervisorHost.
+func (d DriverQueries) requestedAgent(
+	r state.Reader, orgID string, doc model.Platform, manages orchestrate.Manages,
+) (*drivers.Agent, error) {
 	if !model.IsAgentDriver(doc.Driver.ClassName) {
 		return nil, nil
 	}
@@ -84,14 +94,19 @@ func (d DriverQueries) requestedAgent(r state.Reader, orgID string, doc model.Pl
 func checkAgentHost(r state.Reader, p *model.PlatformRow, c drivers.Call) error {
 	own, ok := state.Get[model.SettingRow](r, model.SettingKey(p.ID, model.AgentHostKey))
 	if ok && textOf(own.Value) != textOf(c.Settings[model.AgentHostKey]) {
-		return model.Errorf(model.Conflict, "%s: only the platform may set this: delete it from the host, its environment and the organization", model.AgentHostKey)
+		return model.Errorf(model.Conflict,
+			"%s: only the platform may set this: delete it from the host, its environment and the organization",
+			model.AgentHostKey)
 	}
 	return nil
 }
 
-// isUnusedAddress reports whether a setting gives the address of another driver to a platform that is reached through an agent.
+// isUnusedAddress reports whether a setting gives the address of another driver to a platform that is reached through
+// an agent.
 func (d DriverQueries) isUnusedAddress(r state.Reader, row *model.SettingRow) bool {
 	p, ok := state.Get[model.PlatformRow](r, row.Owner.ID)
 	return ok && model.IsAgentDriver(p.Document.Driver.ClassName) && row.Name != model.AgentHostKey &&
-		slices.ContainsFunc(slices.Collect(maps.Values(d.Drivers.ByClass)), func(driver drivers.Driver) bool { return driver.Describe().Connection == row.Name })
+		slices.ContainsFunc(slices.Collect(maps.Values(d.Drivers.ByClass)), func(driver drivers.Driver) bool {
+			return driver.Describe().Connection == row.Name
+		})
 }

@@ -18,8 +18,8 @@ import (
 	"github.com/muster-hq/muster/fsm/state"
 )
 
-// agentSite has the hosts hv1 and hv2, whose agents report hypervisors, and web2 on the platform of hv1. Each stream fails with
-// the name of the host that it would reach.
+// agentSite has the hosts hv1 and hv2, whose agents report hypervisors, and web2 on the platform of hv1. Each stream
+// fails with the name of the host that it would reach.
 type agentSite struct {
 	*libvirtSite
 	hv1, hv2, env string
@@ -39,7 +39,11 @@ func newAgentSite(t *testing.T) *agentSite {
 	s.report(s.hv2, "qemu:///system")
 	s.platform = lookup.OwnerOf(s.named("hv1"))
 	s.Do(func(tx *state.Tx) error {
-		h, err := orchestrate.CreateHost(tx, s.Org, s.Env, model.Host{Name: "web2", Platform: new("hv1"), Distribution: new("os")})
+		h, err := orchestrate.CreateHost(tx, s.Org, s.Env, model.Host{
+			Name:         "web2",
+			Platform:     new("hv1"),
+			Distribution: new("os"),
+		})
 		s.Must(err)
 		onPlatform, _, err := lookup.PlatformOf(tx, s.Org, h.ID)
 		s.host = lookup.OwnerOf(h)
@@ -53,7 +57,12 @@ func newAgentSite(t *testing.T) *agentSite {
 func (s *agentSite) report(hostID, uri string) {
 	s.Do(func(tx *state.Tx) error {
 		a, _ := state.Find[model.Agent](tx, model.AgentOfHost(hostID))
-		facts := inventory.Answer{AgentID: a.ID, HostID: hostID, Command: model.DocumentFacts, Value: model.ToJSON(map[string]string{"hypervisor": uri, "kernel": model.NewID()})}
+		facts := inventory.Answer{
+			AgentID: a.ID,
+			HostID:  hostID,
+			Command: model.DocumentFacts,
+			Value:   model.ToJSON(map[string]string{"hypervisor": uri, "kernel": model.NewID()}),
+		}
 		return inventory.Record(tx, s.Org, []inventory.Answer{facts.Validated()}, inventory.DefaultRetention(), 1<<20)
 	})
 	s.follow()
@@ -96,7 +105,11 @@ func (s *agentSite) pointAt(host string) model.Setting {
 
 func (s *agentSite) create(orgID, name string, settings ...model.Setting) rulestest.Write {
 	return func(tx *state.Tx) error {
-		return rulestest.Err(orchestrate.CreatePlatform(tx, orgID, model.Platform{Name: name, Driver: model.Driver{ClassName: model.AgentDriver}, Settings: settings}))
+		return rulestest.Err(orchestrate.CreatePlatform(tx, orgID, model.Platform{
+			Name:     name,
+			Driver:   model.Driver{ClassName: model.AgentDriver},
+			Settings: settings,
+		}))
 	}
 }
 
@@ -141,7 +154,8 @@ func TestPlatformOfAHypervisorAppearsOnce(t *testing.T) {
 			names = append(names, p.Name)
 		}
 	}
-	if want := []string{"hv1", "lab-" + strings.ToLower(taken[:8]), "prepared"}; !slices.Equal(slices.Sorted(slices.Values(names)), want) {
+	if want := []string{"hv1", "lab-" + strings.ToLower(taken[:8]),
+		"prepared"}; !slices.Equal(slices.Sorted(slices.Values(names)), want) {
 		t.Errorf("the platforms are %v, want %v", names, want)
 	}
 	s.report(s.hv1, "")
@@ -158,10 +172,11 @@ func TestOnlyAnAdministratorOfTheHostChangesItsPlatforms(t *testing.T) {
 		"clone": func(tx *state.Tx) error {
 			return rulestest.Err(orchestrate.ClonePlatform(tx, s.Org, s.platform.ID, "copy"))
 		},
-		"point":    put(lookup.OwnerOf(s.named("hv2")), s.pointAt("hv1")),
-		"away":     put(s.platform, s.pointAt("hv2")),
-		"setting":  put(s.platform, textSetting("libvirt.pool", "other")),
-		"to agent": s.update("lab", `{"driver": {"className": "com.guardis.cortex.server.services.provisioning.SynapseAgentDriver"}}`),
+		"point":   put(lookup.OwnerOf(s.named("hv2")), s.pointAt("hv1")),
+		"away":    put(s.platform, s.pointAt("hv2")),
+		"setting": put(s.platform, textSetting("libvirt.pool", "other")),
+		"to agent": s.update("lab",
+			`{"driver": {"className": "com.guardis.cortex.server.services.provisioning.SynapseAgentDriver"}}`),
 		"to other": s.update("hv1", `{"driver": {"className": "`+libvirt.Class+`"}}`),
 		"template": func(tx *state.Tx) error {
 			return orchestrate.PutFileContent(tx, s.Org, s.platform.ID, "libvirt.domain.fmt", []byte("<domain/>"))
@@ -177,11 +192,14 @@ func TestOnlyAnAdministratorOfTheHostChangesItsPlatforms(t *testing.T) {
 	}
 	s.Refused(model.Forbidden, "only an administrator", by(adminOf(), s.create(s.Org, "new", s.pointAt("missing"))))
 	s.Refused(model.Invalid, "there is no host", by(adminOf(""), s.create(s.Org, "new", s.pointAt("missing"))))
-	s.Refused(model.Invalid, "there is no host", by(adminOf("", s.hv1), s.create(s.OtherOrganization(), "new", s.pointAt("hv1"))))
+	s.Refused(model.Invalid, "there is no host",
+		by(adminOf("", s.hv1), s.create(s.OtherOrganization(), "new", s.pointAt("hv1"))))
 	s.Do(put(s.organization, textSetting("where", s.env+"/hv1")))
-	s.Refused(model.Invalid, "not by a link", by(adminOf(s.hv1), put(s.platform, s.link(model.AgentHostKey, s.organization, "where"))))
+	s.Refused(model.Invalid, "not by a link",
+		by(adminOf(s.hv1), put(s.platform, s.link(model.AgentHostKey, s.organization, "where"))))
 	doc := model.Platform{Driver: model.Driver{ClassName: model.AgentDriver}, Settings: []model.Setting{s.pointAt("hv1")}}
-	s.ExpectError(s.Test(t.Context(), s.DB.Local(), s.Org, doc, admin, adminOf(s.hv2)), model.Forbidden, "only an administrator")
+	s.ExpectError(s.Test(t.Context(), s.DB.Local(), s.Org, doc, admin, adminOf(s.hv2)),
+		model.Forbidden, "only an administrator")
 	s.ExpectError(s.Test(t.Context(), s.DB.Local(), s.Org, doc, member, adminOf(s.hv1)), model.Invalid, "dialed hv1")
 }
 
@@ -212,7 +230,13 @@ func TestPlatformFollowsItsHostAndNotItsName(t *testing.T) {
 	s.ExpectJSON(lookup.OwnSettings(s.DB.Local(), s.platform), `"Branch/old"`)
 
 	s.Do(func(tx *state.Tx) error {
-		return state.Put(tx, &model.InstanceRow{ID: model.NewID(), OrgID: s.Org, HostID: s.host.ID, PlatformID: s.platform.ID, Handle: "{}"})
+		return state.Put(tx, &model.InstanceRow{
+			ID:         model.NewID(),
+			OrgID:      s.Org,
+			HostID:     s.host.ID,
+			PlatformID: s.platform.ID,
+			Handle:     "{}",
+		})
 	})
 	s.Refused(model.Conflict, "has machines", by(adminOf(s.hv1, s.hv2), put(s.platform, s.pointAt("hv1"))))
 

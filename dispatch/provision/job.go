@@ -80,15 +80,16 @@ func (j *job) corrected(r state.Reader, w *model.MachineWork) bool {
 	return j.cfg.inputs(r, w) != w.Inputs
 }
 
-// awaitsPredecessor reports whether the host's previous machine is being destroyed. It may hold the name, the MAC address
-// or the space that the new one needs.
+// awaitsPredecessor reports whether the host's previous machine is being destroyed. It may hold the name, the MAC
+// address or the space that the new one needs.
 func awaitsPredecessor(r state.Reader, w *model.MachineWork) bool {
 	if w.Step != model.StepCheck {
 		return false
 	}
-	return slices.ContainsFunc(state.List[model.MachineWork](r, model.MachineWorkOfHost(w.HostID)), func(o *model.MachineWork) bool {
-		return o.Do == model.ActionDestroy && o.PlatformID == w.PlatformID && o.Error == ""
-	})
+	return slices.ContainsFunc(state.List[model.MachineWork](r, model.MachineWorkOfHost(w.HostID)),
+		func(o *model.MachineWork) bool {
+			return o.Do == model.ActionDestroy && o.PlatformID == w.PlatformID && o.Error == ""
+		})
 }
 
 // step calls the driver once and commits the result if it is news. If nothing has advanced, it waits before it returns.

@@ -29,7 +29,12 @@ type fakeHypervisor struct {
 }
 
 func (h *fakeHypervisor) Describe() drivers.Description {
-	return drivers.Description{Connection: "url", EnrollWithin: 15 * time.Minute, InstallWithin: 90 * time.Minute, StopWithin: time.Minute}
+	return drivers.Description{
+		Connection:    "url",
+		EnrollWithin:  15 * time.Minute,
+		InstallWithin: 90 * time.Minute,
+		StopWithin:    time.Minute,
+	}
 }
 
 func (h *fakeHypervisor) Check(_ context.Context, c drivers.Call, _ drivers.Spec) (string, []drivers.Finding) {
@@ -128,11 +133,15 @@ func (w *fixture) ready() string {
 func (w *fixture) addHost(name, platform string) {
 	w.do(func(tx *state.Tx) error {
 		if _, err := lookup.ByName[model.PlatformRow](tx, w.org, platform); err != nil {
-			if _, err := orchestrate.CreatePlatform(tx, w.org, model.Platform{Name: platform, Driver: model.Driver{ClassName: class}}); err != nil {
+			if _, err := orchestrate.CreatePlatform(tx, w.org, model.Platform{
+				Name:   platform,
+				Driver: model.Driver{ClassName: class},
+			}); err != nil {
 				return err
 			}
 		}
-		h, err := orchestrate.CreateHost(tx, w.org, lookup.All[model.EnvironmentRow](tx, w.org)[0].ID, model.Host{Name: name, Platform: &platform})
+		h, err := orchestrate.CreateHost(tx, w.org, lookup.All[model.EnvironmentRow](tx, w.org)[0].ID,
+			model.Host{Name: name, Platform: &platform})
 		if err == nil {
 			w.host = h.ID
 		}
@@ -142,7 +151,8 @@ func (w *fixture) addHost(name, platform string) {
 
 func (w *fixture) addSetting(key, value string) {
 	w.do(func(tx *state.Tx) error {
-		_, err := orchestrate.CreateSetting(tx, lookup.OwnerOfOrganizationID(w.org), model.Setting{Key: key, Value: []byte(value)}, orchestrate.Trigger{})
+		_, err := orchestrate.CreateSetting(tx, lookup.OwnerOfOrganizationID(w.org),
+			model.Setting{Key: key, Value: []byte(value)}, orchestrate.Trigger{})
 		return err
 	})
 }
@@ -186,7 +196,9 @@ func TestLongCopyShowsProgressWithFewCommits(t *testing.T) {
 		before := w.db.Local().Index()
 		pass(200 * time.Second)
 		w.want(model.HostProvisioning, model.InstanceStarting, "copying: 19")
-		err := w.db.Update(w.t.Context(), func(tx *state.Tx) error { return orchestrate.Provision(tx, w.org, w.host, w.driver) })
+		err := w.db.Update(w.t.Context(), func(tx *state.Tx) error {
+			return orchestrate.Provision(tx, w.org, w.host, w.driver)
+		})
 		if model.CodeOf(err) != model.Conflict || !strings.Contains(err.Error(), "at step image") {
 			w.t.Errorf("a second request: %v", err)
 		}
@@ -282,7 +294,10 @@ func TestPowerOffReplacesAnIgnoredShutdown(t *testing.T) {
 
 func TestCorrectedSettingResumesOnlyRecentPowerActions(t *testing.T) {
 	t.Parallel()
-	for after, want := range map[time.Duration]model.InstanceState{time.Minute: model.InstanceStopped, 2 * time.Hour: model.InstanceRunning} {
+	for after, want := range map[time.Duration]model.InstanceState{
+		time.Minute:   model.InstanceStopped,
+		2 * time.Hour: model.InstanceRunning,
+	} {
 		onHypervisor(t, func(w *fixture, h *fakeHypervisor) {
 			w.ready()
 			h.set(func() { h.err = drivers.Final(errors.New("password: it is wrong")) })
@@ -308,7 +323,8 @@ func TestTimeLimitNamesAddressesAndKeepsMachineAndConsole(t *testing.T) {
 		h.set(func() { h.err = nil })
 		pass(2 * time.Minute)
 		w.want(model.HostError, model.InstanceError, "has to reach amqps://192.0.2.9:5671")
-		if work, _ := state.Get[model.MachineWork](w.db.Local(), id); work.Console != "Kernel panic\n" || h.count("destroy") > 0 {
+		if work, _ := state.Get[model.MachineWork](w.db.Local(), id); work.Console != "Kernel panic\n" ||
+			h.count("destroy") > 0 {
 			w.t.Errorf("%+v", work)
 		}
 		w.addSetting("provision.timeout", `"3"`)
@@ -348,7 +364,10 @@ func TestInstallerReportsReachTheJob(t *testing.T) {
 func TestFailedCheckListsAllFindingsAndLeavesNothingToDestroy(t *testing.T) {
 	t.Parallel()
 	onHypervisor(t, func(w *fixture, h *fakeHypervisor) {
-		h.findings = []drivers.Finding{{Setting: "pool", Problem: "full", Remedy: "empty it"}, {Problem: "slow", Temporary: true}}
+		h.findings = []drivers.Finding{
+			{Setting: "pool", Problem: "full", Remedy: "empty it"},
+			{Problem: "slow", Temporary: true},
+		}
 		w.provision()
 		pass(time.Second)
 		w.want(model.HostError, model.InstanceError, "pool: full: empty it; slow")
@@ -403,14 +422,23 @@ func TestOnlyOwnUnusedObjectsAreOrphans(t *testing.T) {
 			{drivers.Found{ID: "orphan", Kind: drivers.KindMachine, Owner: us}, true, true},
 			{drivers.Found{ID: "of a host", Kind: drivers.KindMachine, Owner: us, Key: id}, false, false},
 			{drivers.Found{ID: "of a person", Kind: drivers.KindMachine}, false, false},
-			{drivers.Found{ID: "of a neighbor", Kind: drivers.KindMachine, Owner: drivers.Owner{Cluster: "here", Organization: "B"}}, false, false},
-			{drivers.Found{ID: "of the backup's cluster", Kind: drivers.KindMachine, Owner: drivers.Owner{Cluster: "there", Organization: w.org}}, false, true},
+			{drivers.Found{
+				ID:    "of a neighbor",
+				Kind:  drivers.KindMachine,
+				Owner: drivers.Owner{Cluster: "here", Organization: "B"},
+			}, false, false},
+			{drivers.Found{
+				ID:    "of the backup's cluster",
+				Kind:  drivers.KindMachine,
+				Owner: drivers.Owner{Cluster: "there", Organization: w.org},
+			}, false, true},
 			{drivers.Found{ID: "unused image", Kind: drivers.KindImage, Owner: us}, true, false},
 			{drivers.Found{ID: "used image", Kind: drivers.KindImage, Owner: us, Overlays: 1}, false, false},
 		} {
 			h.set(func() { h.objects = []drivers.Found{c.found} })
 			deleteErr := w.queries().DeleteOrphan(w.t.Context(), w.db.Local(), p, c.found.ID, false)
-			if calls := h.count("delete"); (w.queries().DeleteOrphan(w.t.Context(), w.db.Local(), p, c.found.ID, true) == nil) != c.deletes || h.count("delete") != calls {
+			if calls := h.count("delete"); (w.queries().DeleteOrphan(w.t.Context(), w.db.Local(), p, c.found.ID, true) == nil) !=
+				c.deletes || h.count("delete") != calls {
 				w.t.Errorf("%s: the dry run differs, or deletes", c.found.ID)
 			}
 			_, adoptErr := w.queries().Orphan(w.t.Context(), w.db.Local(), p, w.host, c.found.ID)

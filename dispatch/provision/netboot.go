@@ -16,8 +16,9 @@ import (
 // bootViewTimeout is how long a machine that boots waits for a leader, before the node's own state decides.
 const bootViewTimeout = 3 * time.Second
 
-// BootScript returns the installer's script for a machine that boots from the network, or nil if it is to boot from its disk. It works on
-// every node. Only an installation needs a leader, since it is counted before the machine gets the script.
+// BootScript returns the installer's script for a machine that boots from the network, or nil if it is to boot from its
+// disk. It works on every node. Only an installation needs a leader, since it is counted before the machine gets the
+// script.
 func (d DriverQueries) BootScript(ctx context.Context, store Store, req drivers.BootRequest) ([]byte, error) {
 	limited, cancel := context.WithTimeout(ctx, bootViewTimeout)
 	defer cancel()
@@ -43,7 +44,12 @@ func (d DriverQueries) BootScript(ctx context.Context, store Store, req drivers.
 	install := false
 	err = store.Update(ctx, func(tx *state.Tx) (err error) {
 		tx.SetActor("installer")
-		install, err = orchestrate.RecordNetworkBoot(tx, i.ID, orchestrate.NetworkBoot{MAC: req.MAC, From: req.From.String(), ID: req.ID, Failed: req.Failed})
+		install, err = orchestrate.RecordNetworkBoot(tx, i.ID, orchestrate.NetworkBoot{
+			MAC:    req.MAC,
+			From:   req.From.String(),
+			ID:     req.ID,
+			Failed: req.Failed,
+		})
 		return err
 	})
 	if err != nil || !install {
@@ -52,7 +58,9 @@ func (d DriverQueries) BootScript(ctx context.Context, store Store, req drivers.
 	return script, nil
 }
 
-func (d DriverQueries) installerScript(ctx context.Context, r state.Reader, w *model.MachineWork, req drivers.BootRequest) ([]byte, error) {
+func (d DriverQueries) installerScript(
+	ctx context.Context, r state.Reader, w *model.MachineWork, req drivers.BootRequest,
+) ([]byte, error) {
 	driver, call, err := d.callOf(r, w)
 	if err != nil {
 		return nil, err
@@ -68,7 +76,8 @@ func (d DriverQueries) installerScript(ctx context.Context, r state.Reader, w *m
 	return booter.Boot(ctx, call, s, req)
 }
 
-// claimAddresses returns the MAC addresses in the handle of an instance, or an error if another machine holds one of them.
+// claimAddresses returns the MAC addresses in the handle of an instance, or an error if another machine holds one of
+// them.
 func claimAddresses(r state.Reader, driver drivers.Driver, instanceID, handle string) ([]string, error) {
 	booter, ok := driver.(drivers.Booter)
 	if !ok {
@@ -82,15 +91,18 @@ func claimAddresses(r state.Reader, driver drivers.Driver, instanceID, handle st
 	return addresses, err
 }
 
-// setPowerSettings gives a call the power control of its machine. A destruction keeps the settings with which it began, unless the host
-// still has that address: it may have been deleted, or stand for other hardware by now.
+// setPowerSettings gives a call the power control of its machine. A destruction keeps the settings with which it began,
+// unless the host still has that address: it may have been deleted, or stand for other hardware by now.
 func setPowerSettings(r state.Reader, w *model.MachineWork, settings map[string]json.RawMessage) error {
 	power, err := orchestrate.PowerSettings(r, w.OrgID, w.HostID)
-	if w.Do == model.ActionDestroy && (err != nil || textOf(power[model.PowerAddress]) != textOf(w.Power[model.PowerAddress])) {
+	if w.Do == model.ActionDestroy &&
+		(err != nil || textOf(power[model.PowerAddress]) != textOf(w.Power[model.PowerAddress])) {
 		power = w.Power
 		err = nil
 	}
-	maps.DeleteFunc(settings, func(key string, _ json.RawMessage) bool { return strings.HasPrefix(key, model.PowerPrefix) })
+	maps.DeleteFunc(settings, func(key string, _ json.RawMessage) bool {
+		return strings.HasPrefix(key, model.PowerPrefix)
+	})
 	maps.Copy(settings, power)
 	return err
 }

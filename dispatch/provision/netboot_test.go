@@ -45,11 +45,18 @@ func newRackBeside(other *fixture, organization string) *rack {
 		if err != nil {
 			return err
 		}
-		p, platformErr := orchestrate.CreatePlatform(tx, o.ID, model.Platform{Name: "rack", Driver: model.Driver{ClassName: class}})
-		_, distributionErr := orchestrate.CreateDistribution(tx, o.ID, model.Distribution{Name: "os", Files: []model.File{{Name: "preseed.cfg"}}}, "debian")
+		p, platformErr := orchestrate.CreatePlatform(tx, o.ID, model.Platform{
+			Name:   "rack",
+			Driver: model.Driver{ClassName: class},
+		})
+		_, distributionErr := orchestrate.CreateDistribution(tx, o.ID,
+			model.Distribution{Name: "os", Files: []model.File{{Name: "preseed.cfg"}}}, "debian")
 		env := lookup.All[model.EnvironmentRow](tx, o.ID)[0]
 		h, err := orchestrate.CreateHost(tx, o.ID, env.ID, model.Host{
-			Name: "web1", Platform: new("rack"), Distribution: new("os"), Settings: []model.Setting{textSetting("mac_address", "52-54-00-00-00-0B, 52:54:00:00:00:0A")},
+			Name:         "web1",
+			Platform:     new("rack"),
+			Distribution: new("os"),
+			Settings:     []model.Setting{textSetting("mac_address", "52-54-00-00-00-0B, 52:54:00:00:00:0A")},
 		})
 		if err = errors.Join(platformErr, distributionErr, err); err == nil {
 			r.org = o.ID
@@ -68,7 +75,13 @@ func (r *rack) lead() (stop func()) {
 	ctx, cancel := context.WithCancel(context.Background())
 	done := make(chan error)
 	go func() {
-		done <- provision.New(provision.Config{Epoch: 1, Term: 1, Store: r.db, DriverQueries: r.DriverQueries, Log: slog.New(slog.DiscardHandler)}).Run(ctx)
+		done <- provision.New(provision.Config{
+			Epoch:         1,
+			Term:          1,
+			Store:         r.db,
+			DriverQueries: r.DriverQueries,
+			Log:           slog.New(slog.DiscardHandler),
+		}).Run(ctx)
 	}()
 	return func() {
 		cancel()
@@ -127,7 +140,8 @@ func (r *rack) refusal(writes ...rulestest.Write) string {
 			r.t.Fatal(err)
 		}
 	}
-	return fmt.Sprint(errors.Join(orchestrate.Provision(tx, r.org, r.host, r.Driver), r.Check(r.t.Context(), tx, r.host, func() {})))
+	return fmt.Sprint(errors.Join(orchestrate.Provision(tx, r.org, r.host, r.Driver),
+		r.Check(r.t.Context(), tx, r.host, func() {})))
 }
 
 func TestInstalledMachineNeverGetsTheInstallerAgain(t *testing.T) {
@@ -135,7 +149,10 @@ func TestInstalledMachineNeverGetsTheInstallerAgain(t *testing.T) {
 		token, _, _ := orchestrate.MachineToken(r.db.Local(), r.org, id)
 		script := r.wantInstaller("first")
 		const images = "http://deb.debian.org/debian/dists/stable/main/installer-amd64/current/images/netboot/debian-installer/amd64/"
-		for _, part := range []string{"kernel " + images + "linux ", images + "initrd.gz", "BOOTIF=01-52-54-00-00-00-0a", "/files/preseed.cfg", "chain http://node/failure"} {
+		for _, part := range []string{
+			"kernel " + images + "linux ", images + "initrd.gz", "BOOTIF=01-52-54-00-00-00-0a",
+			"/files/preseed.cfg", "chain http://node/failure",
+		} {
 			if !strings.HasPrefix(script, "#!ipxe\n") || !strings.Contains(script, part) || strings.Contains(script, token) {
 				r.t.Fatalf("want %q and no token in:\n%s", part, script)
 			}
@@ -170,7 +187,8 @@ func TestMachineWithoutAnAgentIsReadyAfterItsInstaller(t *testing.T) {
 	onRack(t, func(r *rack, _ string) {
 		r.do(func(tx *state.Tx) error {
 			attachment, _, _ := lookup.DistributionOf(tx, r.org, r.host)
-			return errors.Join(orchestrate.Destroy(tx, r.org, r.host), put(lookup.OwnerOf(attachment), textSetting("provision.agent", "none"))(tx))
+			return errors.Join(orchestrate.Destroy(tx, r.org, r.host),
+				put(lookup.OwnerOf(attachment), textSetting("provision.agent", "none"))(tx))
 		})
 		id := r.provision()
 		pass(time.Minute)
@@ -266,11 +284,13 @@ func TestOtherOrganizationCannotTakeTheAddressOfAMachine(t *testing.T) {
 
 func TestOnlyOrganizationsThatTheSiteNamesInstallOverTheNetwork(t *testing.T) {
 	onRack(t, func(r *rack, _ string) {
-		if got := newRackBeside(r.fixture, "untrusted").refusal(); !strings.Contains(got, "--platform-allow ORGANIZATION=pxe") {
+		if got := newRackBeside(r.fixture, "untrusted").refusal(); !strings.Contains(got,
+			"--platform-allow ORGANIZATION=pxe") {
 			r.t.Errorf("the request got %q", got)
 		}
 		r.Reach = nil
-		if script, err := r.BootScript(r.t.Context(), r.db, drivers.BootRequest{MAC: rackMAC, ID: "first"}); script != nil || err == nil {
+		if script, err := r.BootScript(r.t.Context(), r.db, drivers.BootRequest{MAC: rackMAC, ID: "first"}); script != nil ||
+			err == nil {
 			r.t.Errorf("a node that does not allow it served %q, %v", script, err)
 		}
 	})
@@ -279,7 +299,8 @@ func TestOnlyOrganizationsThatTheSiteNamesInstallOverTheNetwork(t *testing.T) {
 func TestMissingAnswerFileIsNamedBeforeTheMachineIsTouched(t *testing.T) {
 	t.Parallel()
 	r := newRack(t)
-	if got := r.refusal(put(r.hostOwner, textSetting("kickstartName", "other.cfg"))); !strings.Contains(got, `kickstartName: the distribution has no file "other.cfg"`) {
+	if got := r.refusal(put(r.hostOwner, textSetting("kickstartName", "other.cfg"))); !strings.Contains(got,
+		`kickstartName: the distribution has no file "other.cfg"`) {
 		t.Errorf("the request got %q", got)
 	}
 }
@@ -290,13 +311,18 @@ func TestSharedPasswordGoesToNoAddressThatALowerLevelNames(t *testing.T) {
 	const refusal = "power.password: set it where power.address is set"
 	password := textSetting("power.password", "secret")
 	address := textSetting("power.address", "bmc.example.org")
-	link := model.Setting{Key: password.Key, Link: lookup.OwnerPath(r.db.Local(), r.platform) + "/settings/" + password.Key}
+	link := model.Setting{
+		Key:  password.Key,
+		Link: lookup.OwnerPath(r.db.Local(), r.platform) + "/settings/" + password.Key,
+	}
 	for name, c := range map[string]struct {
 		write   rulestest.Write
 		refused bool
 	}{
-		"host": {put(r.hostOwner, address), true}, "environment": {put(r.environment, address), true},
-		"platform": {put(r.platform, address), false}, "host with a link": {put(r.hostOwner, address, link), false},
+		"host":             {put(r.hostOwner, address), true},
+		"environment":      {put(r.environment, address), true},
+		"platform":         {put(r.platform, address), false},
+		"host with a link": {put(r.hostOwner, address, link), false},
 	} {
 		if got := r.refusal(put(r.platform, password), c.write); strings.Contains(got, refusal) != c.refused {
 			t.Errorf("the address is on the %s: %s", name, got)
@@ -320,7 +346,8 @@ func TestDestructionTurnsOffTheFakeBMCThatTheMachineHad(t *testing.T) {
 	poll.Until(t, "the start", func() bool { return first.Machine().On })
 	stop()
 	r.do(func(tx *state.Tx) error { return orchestrate.Destroy(tx, r.org, r.host) })
-	if err := orchestrate.CheckAddresses(r.db.Local(), "other", []string{rackMAC}); model.CodeOf(err) != model.Unavailable {
+	if err := orchestrate.CheckAddresses(r.db.Local(), "other",
+		[]string{rackMAC}); model.CodeOf(err) != model.Unavailable {
 		t.Errorf("the address of a machine that is yet to be turned off: %v", err)
 	}
 	use(second)

@@ -26,9 +26,11 @@ type inventory struct {
 	objects []object
 }
 
-// discover lists a platform with the settings of a host, or of none. It reads the state after the platform: an instance is
-// committed before its first object, so a machine that is just being created is never taken for an orphan.
-func (d DriverQueries) discover(ctx context.Context, r state.Reader, p *model.PlatformRow, hostID string) (inv inventory, err error) {
+// discover lists a platform with the settings of a host, or of none. It reads the state after the platform: an instance
+// is committed before its first object, so a machine that is just being created is never taken for an orphan.
+func (d DriverQueries) discover(
+	ctx context.Context, r state.Reader, p *model.PlatformRow, hostID string,
+) (inv inventory, err error) {
 	if inv.driver, inv.call, err = d.platformCall(r, p, hostID); err != nil {
 		return inv, err
 	}
@@ -51,7 +53,8 @@ func (d DriverQueries) discover(ctx context.Context, r state.Reader, p *model.Pl
 		}
 	}
 	slices.SortFunc(inv.objects, func(a, b object) int {
-		return cmp.Or(cmp.Compare(deletionOrder(a.found.Kind), deletionOrder(b.found.Kind)), cmp.Compare(a.doc.Name, b.doc.Name), cmp.Compare(a.doc.ID, b.doc.ID))
+		return cmp.Or(cmp.Compare(deletionOrder(a.found.Kind), deletionOrder(b.found.Kind)),
+			cmp.Compare(a.doc.Name, b.doc.Name), cmp.Compare(a.doc.ID, b.doc.ID))
 	})
 	return inv, nil
 }
@@ -68,8 +71,13 @@ func platformError(p *model.PlatformRow, err error) error {
 // describe returns the document of an object for the organization of us.
 func describe(r state.Reader, us drivers.Owner, f drivers.Found) model.PlatformObject {
 	doc := model.PlatformObject{
-		ID: f.ID, Kind: string(f.Kind), Name: model.PlainText(f.Name), Status: model.OwnedForeign,
-		State: string(stateOf(f.State)), Size: f.Size, Overlays: f.Overlays,
+		ID:       f.ID,
+		Kind:     string(f.Kind),
+		Name:     model.PlainText(f.Name),
+		Status:   model.OwnedForeign,
+		State:    string(stateOf(f.State)),
+		Size:     f.Size,
+		Overlays: f.Overlays,
 	}
 	if f.Owner.Organization != us.Organization {
 		return doc
@@ -108,9 +116,10 @@ func imageInUse(r state.Reader, orgID string, f drivers.Found) bool {
 			return true
 		}
 	}
-	return f.Overlays > 0 || slices.ContainsFunc(state.List[model.MachineWork](r, model.MachineWorkOf(orgID)), func(w *model.MachineWork) bool {
-		return w.Blocks() && w.Step == model.StepCall && (w.Do == model.ActionCreate || w.Do == model.ActionImage)
-	})
+	return f.Overlays > 0 ||
+		slices.ContainsFunc(state.List[model.MachineWork](r, model.MachineWorkOf(orgID)), func(w *model.MachineWork) bool {
+			return w.Blocks() && w.Step == model.StepCall && (w.Do == model.ActionCreate || w.Do == model.ActionImage)
+		})
 }
 
 // find returns the object with an id. Error: NotFound.
@@ -121,13 +130,17 @@ func (inv inventory) find(p *model.PlatformRow, id string) (object, error) {
 		}
 	}
 	if _, physical := inv.driver.(drivers.Booter); physical {
-		return object{}, model.Errorf(model.Conflict, "platform %q has no orphans: to install one of its machines, set mac_address on a host and provision that", p.Name)
+		return object{}, model.Errorf(model.Conflict,
+			"platform %q has no orphans: to install one of its machines, set mac_address on a host and provision that", p.Name)
 	}
-	return object{}, model.Errorf(model.NotFound, "platform %q has nothing with the id %q: see muster platform machines", p.Name, id)
+	return object{}, model.Errorf(model.NotFound, "platform %q has nothing with the id %q: see muster platform machines",
+		p.Name, id)
 }
 
 // Objects lists the machines, disks and images of a platform, in the order in which they can be deleted.
-func (d DriverQueries) Objects(ctx context.Context, r state.Reader, p *model.PlatformRow) ([]model.PlatformObject, error) {
+func (d DriverQueries) Objects(
+	ctx context.Context, r state.Reader, p *model.PlatformRow,
+) ([]model.PlatformObject, error) {
 	inv, err := d.discover(ctx, r, p, "")
 	if _, physical := inv.driver.(drivers.Booter); physical && err == nil {
 		return d.physicalMachines(ctx, r, p, inv.call)
@@ -139,8 +152,11 @@ func (d DriverQueries) Objects(ctx context.Context, r state.Reader, p *model.Pla
 	return docs, err
 }
 
-// DeleteOrphan deletes an object from a platform. Errors: NotFound, Conflict (it is no orphan, or the platform refuses).
-func (d DriverQueries) DeleteOrphan(ctx context.Context, r state.Reader, p *model.PlatformRow, id string, dryRun bool) error {
+// DeleteOrphan deletes an object from a platform. Errors: NotFound, Conflict (it is no orphan, or the platform
+// refuses).
+func (d DriverQueries) DeleteOrphan(
+	ctx context.Context, r state.Reader, p *model.PlatformRow, id string, dryRun bool,
+) error {
 	inv, err := d.discover(ctx, r, p, "")
 	if err != nil {
 		return err
@@ -154,7 +170,8 @@ func (d DriverQueries) DeleteOrphan(ctx context.Context, r state.Reader, p *mode
 	case o.doc.Status != model.OwnedOrphan:
 		return model.Errorf(model.Conflict, "the %s %q is %s: only orphans are deleted", o.doc.Kind, o.doc.Name, o.doc.Status)
 	case !ok:
-		return model.Errorf(model.Conflict, "the driver of platform %q cannot delete orphans: use the platform's own tools", p.Name)
+		return model.Errorf(model.Conflict, "the driver of platform %q cannot delete orphans: use the platform's own tools",
+			p.Name)
 	case dryRun:
 		return nil
 	}
@@ -164,16 +181,27 @@ func (d DriverQueries) DeleteOrphan(ctx context.Context, r state.Reader, p *mode
 	return nil
 }
 
-// Orphan returns a machine of a platform for orchestrate.AdoptMachine. Errors: NotFound, Conflict (it cannot be adopted).
-func (d DriverQueries) Orphan(ctx context.Context, r state.Reader, p *model.PlatformRow, hostID, id string) (model.InstanceRow, error) {
+// Orphan returns a machine of a platform for orchestrate.AdoptMachine. Errors: NotFound, Conflict (it cannot be
+// adopted).
+func (d DriverQueries) Orphan(
+	ctx context.Context, r state.Reader, p *model.PlatformRow, hostID, id string,
+) (model.InstanceRow, error) {
 	inv, err := d.discover(ctx, r, p, hostID)
 	if err != nil {
 		return model.InstanceRow{}, err
 	}
 	o, err := inv.find(p, id)
 	if err == nil && !o.doc.Adoptable {
-		err = model.Errorf(model.Conflict, "the %s %q is %s: only machines of this organization that have no host are adopted", o.doc.Kind, o.doc.Name, o.doc.Status)
+		err = model.Errorf(model.Conflict,
+			"the %s %q is %s: only machines of this organization that have no host are adopted",
+			o.doc.Kind, o.doc.Name, o.doc.Status)
 	}
 	_, seeded := inv.driver.(drivers.Cleaner)
-	return model.InstanceRow{ID: o.found.Key, PlatformID: p.ID, Handle: o.found.Handle, State: stateOf(o.found.State), Seeded: seeded}, err
+	return model.InstanceRow{
+		ID:         o.found.Key,
+		PlatformID: p.ID,
+		Handle:     o.found.Handle,
+		State:      stateOf(o.found.State),
+		Seeded:     seeded,
+	}, err
 }

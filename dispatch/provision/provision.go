@@ -67,7 +67,12 @@ type Duty struct {
 
 // New returns the duty of one term.
 func New(cfg Config) *Duty {
-	return &Duty{cfg: cfg.withDefaults(), slots: slots{byPlatform: map[string]*slot{}}, ended: make(chan struct{}, 1), jobs: map[string]*job{}}
+	return &Duty{
+		cfg:   cfg.withDefaults(),
+		slots: slots{byPlatform: map[string]*slot{}},
+		ended: make(chan struct{}, 1),
+		jobs:  map[string]*job{},
+	}
 }
 
 // Run works until ctx ends and all calls to drivers have returned. It returns an error only if the term has
@@ -94,13 +99,21 @@ func (d *Duty) assignJobs(ctx context.Context, view *state.View) {
 	d.jobsMu.Lock()
 	defer d.jobsMu.Unlock()
 	marks := map[string]string{}
-	for _, w := range slices.Concat(state.List[model.MachineWork](view, model.OpenMachineWork), state.List[model.MachineWork](view, model.FailedMachineWork)) {
+	for _, w := range slices.Concat(state.List[model.MachineWork](view, model.OpenMachineWork),
+		state.List[model.MachineWork](view, model.FailedMachineWork)) {
 		marks[w.InstanceID] = w.Mark
 		if d.jobs[w.InstanceID] != nil {
 			continue
 		}
 		ctx, cancel := context.WithCancel(ctx)
-		j := &job{Duty: d, id: w.InstanceID, mark: w.Mark, cancel: cancel, event: make(chan struct{}, 1), progress: newProgress(w)}
+		j := &job{
+			Duty:     d,
+			id:       w.InstanceID,
+			mark:     w.Mark,
+			cancel:   cancel,
+			event:    make(chan struct{}, 1),
+			progress: newProgress(w),
+		}
 		d.jobs[j.id] = j
 		d.wg.Go(func() {
 			j.run(ctx)

@@ -92,7 +92,11 @@ func (c *fakeDriver) Create(_ context.Context, call drivers.Call, s drivers.Spec
 	if c.tokens[call.Key] != s.Token {
 		return drivers.Machine{}, drivers.Final(errors.New("another token"))
 	}
-	return drivers.Machine{Handle: "vm-" + call.Key, State: c.machines[call.Key], Properties: map[string]string{"ip.eth0": "192.0.2.1", "size": text(call.Settings["size"])}}, nil
+	return drivers.Machine{
+		Handle:     "vm-" + call.Key,
+		State:      c.machines[call.Key],
+		Properties: map[string]string{"ip.eth0": "192.0.2.1", "size": text(call.Settings["size"])},
+	}, nil
 }
 
 func text(raw []byte) string { return strings.Trim(string(raw), `"`) }
@@ -125,7 +129,10 @@ func (c *fakeDriver) Power(_ context.Context, call drivers.Call, a drivers.Actio
 		return nil // the guest does not stop yet
 	}
 	c.set(func() {
-		c.machines[call.Key] = map[drivers.Action]drivers.State{drivers.Pause: drivers.Paused, drivers.Off: drivers.Stopped}[a]
+		c.machines[call.Key] = map[drivers.Action]drivers.State{
+			drivers.Pause: drivers.Paused,
+			drivers.Off:   drivers.Stopped,
+		}[a]
 		if c.machines[call.Key] == "" {
 			c.machines[call.Key] = drivers.Running
 		}
@@ -155,15 +162,20 @@ func newFixture(t *testing.T) *fixture {
 			return err
 		}
 		w.org = o.ID
-		if _, err := orchestrate.CreatePlatform(tx, o.ID, model.Platform{Name: "P", Driver: model.Driver{ClassName: class}}); err != nil {
+		if _, err := orchestrate.CreatePlatform(tx, o.ID,
+			model.Platform{Name: "P", Driver: model.Driver{ClassName: class}}); err != nil {
 			return err
 		}
-		if _, err := orchestrate.CreateApplication(tx, o.ID, model.Application{Name: "app", Packages: []model.Package{{Name: "p"}}}); err != nil {
+		if _, err := orchestrate.CreateApplication(tx, o.ID,
+			model.Application{Name: "app", Packages: []model.Package{{Name: "p"}}}); err != nil {
 			return err
 		}
 		name := "P"
 		h, err := orchestrate.CreateHost(tx, o.ID, lookup.All[model.EnvironmentRow](tx, o.ID)[0].ID, model.Host{
-			Name: "h 1", Platform: &name, Applications: []string{"app"}, Settings: []model.Setting{{Key: "size", Value: []byte(`"big"`)}},
+			Name:         "h 1",
+			Platform:     &name,
+			Applications: []string{"app"},
+			Settings:     []model.Setting{{Key: "size", Value: []byte(`"big"`)}},
 		})
 		w.host = h.ID
 		return err
@@ -205,8 +217,12 @@ func (w *fixture) enroll(instance string) {
 	w.t.Helper()
 	w.do(func(tx *state.Tx) error {
 		_, err := orchestrate.Enroll(tx, orchestrate.Enrollment{
-			TokenID: w.fake.tokens[instance], AgentID: "agent-" + instance, PublicKey: make([]byte, 32), SealingKey: make([]byte, 32), Name: "any",
-			Facts: map[string]string{"os": "debian", model.MachineIDProperty: "same"},
+			TokenID:    w.fake.tokens[instance],
+			AgentID:    "agent-" + instance,
+			PublicKey:  make([]byte, 32),
+			SealingKey: make([]byte, 32),
+			Name:       "any",
+			Facts:      map[string]string{"os": "debian", model.MachineIDProperty: "same"},
 		})
 		return err
 	})
@@ -254,7 +270,9 @@ func (l *leader) Update(ctx context.Context, fn func(tx *state.Tx) error) error 
 
 func (w *fixture) queries() provision.DriverQueries {
 	return provision.DriverQueries{
-		Drivers: drivers.Set{ByClass: map[string]drivers.Driver{class: w.serves}}, ClusterID: func() string { return "here" }, View: w.db.View,
+		Drivers:   drivers.Set{ByClass: map[string]drivers.Driver{class: w.serves}},
+		ClusterID: func() string { return "here" },
+		View:      w.db.View,
 		Addresses: func() (string, []string) { return "http://192.0.2.9:8000", []string{"amqps://192.0.2.9:5671"} },
 		MachineToken: func(r state.Reader, i *model.InstanceRow) (string, error) {
 			id, _, err := orchestrate.MachineToken(r, i.OrgID, i.ID)
@@ -269,8 +287,12 @@ func (w *fixture) lead(l *leader) (kill, stop func()) {
 	ctx, cancel := context.WithCancel(context.Background())
 	done := make(chan error, 1)
 	duty := provision.New(provision.Config{
-		Epoch: 1, Term: 1, Store: l, DriverQueries: w.queries(), Log: slog.New(slog.DiscardHandler),
-		ConsoleTail: func(string) string { return *cmp.Or(w.console.Load(), new("Kernel panic\n")) },
+		Epoch:         1,
+		Term:          1,
+		Store:         l,
+		DriverQueries: w.queries(),
+		Log:           slog.New(slog.DiscardHandler),
+		ConsoleTail:   func(string) string { return *cmp.Or(w.console.Load(), new("Kernel panic\n")) },
 	})
 	go func() { done <- duty.Run(ctx) }()
 	kill = func() {
@@ -296,7 +318,8 @@ func TestProvision(t *testing.T) {
 		id := w.provision()
 		time.Sleep(10 * time.Second)
 		synctest.Wait()
-		if i := w.instance(); w.state() != model.HostProvisioning || i.State != model.InstanceStarting || !strings.Contains(i.Waiting, "looked after") {
+		if i := w.instance(); w.state() != model.HostProvisioning || i.State != model.InstanceStarting ||
+			!strings.Contains(i.Waiting, "looked after") {
 			t.Errorf("while it boots: %s, %+v", w.state(), i)
 		}
 		w.fake.set(func() { w.fake.machines[id] = drivers.Running })
@@ -307,7 +330,8 @@ func TestProvision(t *testing.T) {
 			t.Errorf("when it runs: %+v", i)
 		}
 		w.enroll(id)
-		if i := w.instance(); w.state() != model.HostProvisioning || i.State != model.InstanceRunning || i.Hostname != "h 1" || i.Waiting != "" {
+		if i := w.instance(); w.state() != model.HostProvisioning || i.State != model.InstanceRunning ||
+			i.Hostname != "h 1" || i.Waiting != "" {
 			t.Errorf("while the applications are installed: %s, %+v", w.state(), i)
 		}
 		w.finish()
@@ -322,7 +346,8 @@ func TestProvision(t *testing.T) {
 		}
 		time.Sleep(time.Minute)
 		synctest.Wait()
-		if i := w.instance(); i.State != model.InstanceRunning || !strings.Contains(i.Error, "is RUNNING after 1m0s, not STOPPED") {
+		if i := w.instance(); i.State != model.InstanceRunning ||
+			!strings.Contains(i.Error, "is RUNNING after 1m0s, not STOPPED") {
 			t.Errorf("a machine that does not stop: %+v", i)
 		}
 		w.do(func(tx *state.Tx) error { return orchestrate.Power(tx, w.org, w.host, model.ActionOff, w.driver) })
@@ -332,7 +357,8 @@ func TestProvision(t *testing.T) {
 		}
 		w.do(func(tx *state.Tx) error { return orchestrate.Destroy(tx, w.org, w.host) })
 		synctest.Wait()
-		if len(w.fake.machines) != 0 || len(orchestrate.Machines(w.db.Local(), w.org)) != 0 || w.state() != model.HostDefined {
+		if len(w.fake.machines) != 0 || len(orchestrate.Machines(w.db.Local(), w.org)) != 0 ||
+			w.state() != model.HostDefined {
 			t.Errorf("destroyed: %v, %v, %s", w.fake.machines, orchestrate.Machines(w.db.Local(), w.org), w.state())
 		}
 		stop()
@@ -343,7 +369,11 @@ func TestProvision(t *testing.T) {
 // machine in the end.
 func TestNextLeaderContinuesCreation(t *testing.T) {
 	t.Parallel()
-	for _, when := range []string{"before the call is answered", "before the response is committed", "before the second response is committed"} {
+	for _, when := range []string{
+		"before the call is answered",
+		"before the response is committed",
+		"before the second response is committed",
+	} {
 		t.Run(when, func(t *testing.T) {
 			synctest.Test(t, func(t *testing.T) {
 				w := newFixture(t)
@@ -401,7 +431,8 @@ func TestFailures(t *testing.T) {
 		id := w.provision()
 		time.Sleep(time.Second)
 		synctest.Wait()
-		if i := w.instance(); w.state() != model.HostProvisioning || i.Error != "the cloud is full" || !strings.Contains(i.Waiting, "tried again at") {
+		if i := w.instance(); w.state() != model.HostProvisioning || i.Error != "the cloud is full" ||
+			!strings.Contains(i.Waiting, "tried again at") {
 			t.Errorf("after a temporary error: %s, %+v", w.state(), i)
 		}
 		time.Sleep(time.Hour)
@@ -470,7 +501,12 @@ func TestInstanceDeletedDuringCreation(t *testing.T) {
 		}
 		// The old machine's token is invalid, and a new machine can be created at once.
 		w.do(func(tx *state.Tx) error {
-			_, err := orchestrate.Enroll(tx, orchestrate.Enrollment{TokenID: w.fake.tokens[id], AgentID: "late", PublicKey: make([]byte, 32), Name: "x"})
+			_, err := orchestrate.Enroll(tx, orchestrate.Enrollment{
+				TokenID:   w.fake.tokens[id],
+				AgentID:   "late",
+				PublicKey: make([]byte, 32),
+				Name:      "x",
+			})
 			if model.CodeOf(err) != model.NotFound {
 				t.Errorf("the agent of a deleted machine enrolled: %v", err)
 			}

@@ -64,7 +64,9 @@ func (d DriverQueries) Token(r state.Reader, i *model.InstanceRow) (string, erro
 }
 
 // Console returns the address of a machine's console, or empty strings if it has none.
-func (d DriverQueries) Console(ctx context.Context, r state.Reader, i *model.InstanceRow) (host, port string, err error) {
+func (d DriverQueries) Console(
+	ctx context.Context, r state.Reader, i *model.InstanceRow,
+) (host, port string, err error) {
 	driver, call, _ := d.CallFor(r, i) // without a driver there is no console
 	consoler, ok := driver.(drivers.Consoler)
 	if !ok {
@@ -105,7 +107,14 @@ func (d DriverQueries) Defaults(class string) ([]model.Setting, []model.Paramete
 
 // Test lets the driver check the settings of a new platform, if it can. admin is set for an administrator of the site.
 // Errors: Forbidden, Invalid (with one message per problem).
-func (d DriverQueries) Test(ctx context.Context, r state.Reader, orgID string, doc model.Platform, admin bool, manages orchestrate.Manages) error {
+func (d DriverQueries) Test(
+	ctx context.Context,
+	r state.Reader,
+	orgID string,
+	doc model.Platform,
+	admin bool,
+	manages orchestrate.Manages,
+) error {
 	inherited, err := settings(r, lookup.OwnerOfOrganizationID(orgID))
 	if err != nil {
 		return err
@@ -129,7 +138,9 @@ func (d DriverQueries) Test(ctx context.Context, r state.Reader, orgID string, d
 	maps.DeleteFunc(call.Settings, func(_ string, value json.RawMessage) bool { return len(value) == 0 })
 	driver, ok := d.choose(doc.Driver.ClassName, given)
 	if !ok && strings.HasPrefix(doc.Driver.ClassName, drivers.ProgramPrefix) {
-		return model.Errorf(model.Invalid, "this server has no driver %s: the site's operator installs programs with muster server --driver-dir", doc.Driver.ClassName)
+		return model.Errorf(model.Invalid,
+			"this server has no driver %s: the site's operator installs programs with muster server --driver-dir",
+			doc.Driver.ClassName)
 	}
 	call.Reach.Unapproved = !admin
 	if !admin && call.Reach.Local && isLocal(driver, call.Settings) {
@@ -143,8 +154,9 @@ func (d DriverQueries) Test(ctx context.Context, r state.Reader, orgID string, d
 	return nil
 }
 
-// Check returns Conflict, with one message per problem, if the machine that the dry run tx has begun to provision cannot
-// be created, or the one that it has begun to destroy must stay. Problems that may pass are left to the job. It calls rendered before it waits for the platform.
+// Check returns Conflict, with one message per problem, if the machine that the dry run tx has begun to provision
+// cannot be created, or the one that it has begun to destroy must stay. Problems that may pass are left to the job. It
+// calls rendered before it waits for the platform.
 func (d DriverQueries) Check(ctx context.Context, tx *state.Tx, hostID string, rendered func()) error {
 	i, ok := state.Get[model.InstanceRow](tx, hostID)
 	if !ok {
@@ -187,7 +199,8 @@ func (d DriverQueries) Check(ctx context.Context, tx *state.Tx, hostID string, r
 	return &model.Error{Code: model.Conflict, Messages: plan.MaskTexts(tx, hostID, findingLines(findings)...)}
 }
 
-// checkDestruction returns Conflict if the driver would refuse to destroy the machine that a host had before the dry run tx.
+// checkDestruction returns Conflict if the driver would refuse to destroy the machine that a host had before the dry
+// run tx.
 func (d DriverQueries) checkDestruction(ctx context.Context, tx *state.Tx, hostID string) error {
 	i, ok := state.Get[model.InstanceRow](tx.Before(), hostID)
 	if !ok || i.Handle == "" {
@@ -196,7 +209,10 @@ func (d DriverQueries) checkDestruction(ctx context.Context, tx *state.Tx, hostI
 	driver, call, _ := d.CallFor(tx.Before(), i) // without a driver there is nothing to check
 	if checker, ok := driver.(drivers.DestroyChecker); ok {
 		if err := checker.CheckDestroy(ctx, call); drivers.IsFinal(err) {
-			return &model.Error{Code: model.Conflict, Messages: plan.MaskTexts(tx.Before(), hostID, model.PlainText(err.Error()))}
+			return &model.Error{
+				Code:     model.Conflict,
+				Messages: plan.MaskTexts(tx.Before(), hostID, model.PlainText(err.Error())),
+			}
 		}
 	}
 	return nil

@@ -20,8 +20,8 @@ type prompt struct {
 	since    time.Time
 }
 
-// checkQuestion returns a failure if the installer has waited too long at a question. The installer reports its questions, but only
-// once it has a network and an answer file that does so. So the console is read too.
+// checkQuestion returns a failure if the installer has waited too long at a question. The installer reports its
+// questions, but only once it has a network and an answer file that does so. So the console is read too.
 func (a *attempt) checkQuestion() (failure result, overdue bool) {
 	if a.cfg.ConsoleTail != nil && a.w.Do == model.ActionCreate {
 		if question := questionAtEnd(a.cfg.ConsoleTail(a.id)); question != a.prompt.question {
@@ -39,9 +39,12 @@ func (a *attempt) checkQuestion() (failure result, overdue bool) {
 	if asked.question == "" || time.Since(asked.since) < questionLimit {
 		return result{}, false
 	}
-	return result{Final: true, Error: fmt.Sprintf("the installer has waited for %.0f minutes at a question: %s\n"+
-		"See muster machine console. Remove the cause or add the answer to the answer file, then provision the host again",
-		questionLimit.Minutes(), asked.question)}, true
+	return result{
+		Final: true,
+		Error: fmt.Sprintf("the installer has waited for %.0f minutes at a question: %s\n"+
+			"See muster machine console. Remove the cause or add the answer to the answer file, then provision the host again",
+			questionLimit.Minutes(), asked.question),
+	}, true
 }
 
 // questionAtEnd returns the question of Debian's installer with which the output of a console ends, or "".

@@ -36,7 +36,8 @@ func TestQuestionOnTheConsoleIsShownAndFailsAfterFiveMinutes(t *testing.T) {
 		pass(29 * time.Second)
 		w.want(model.HostProvisioning, model.InstanceStarting, "installing")
 		pass(61 * time.Second)
-		w.want(model.HostProvisioning, model.InstanceStarting, "the installer waits at a question: Downloading a file failed: 1: Retry")
+		w.want(model.HostProvisioning, model.InstanceStarting,
+			"the installer waits at a question: Downloading a file failed: 1: Retry")
 		w.console.Store(new(asks + "1\n... 20%"))
 		pass(10 * time.Minute)
 		w.want(model.HostProvisioning, model.InstanceStarting, "installing")

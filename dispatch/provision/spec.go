@@ -36,9 +36,19 @@ func (d DriverQueries) spec(r state.Reader, w *model.MachineWork) (drivers.Spec,
 		return drivers.Spec{}, err
 	}
 	s := drivers.Spec{
-		Organization: doc.Organization, Environment: doc.Environment, Host: doc.Host, HostID: w.HostID, Token: boot.Token,
-		Agentless: i.Agentless, Bus: boot.Bus, URLs: map[string]string{}, ReportURL: boot.URL("report"),
-		Installer: drivers.InstallerReport(w.Installer), Retries: w.Retries, Installations: len(w.Boots), Enrolled: !i.Provisioning,
+		Organization:  doc.Organization,
+		Environment:   doc.Environment,
+		Host:          doc.Host,
+		HostID:        w.HostID,
+		Token:         boot.Token,
+		Agentless:     i.Agentless,
+		Bus:           boot.Bus,
+		URLs:          map[string]string{},
+		ReportURL:     boot.URL("report"),
+		Installer:     drivers.InstallerReport(w.Installer),
+		Retries:       w.Retries,
+		Installations: len(w.Boots),
+		Enrolled:      !i.Provisioning,
 		Render: func(_ context.Context, of drivers.FileOf, name string, vars map[string]any) ([]byte, error) {
 			render := plan.RenderPlatformFile
 			boot := boot
@@ -69,8 +79,8 @@ func (d DriverQueries) spec(r state.Reader, w *model.MachineWork) (drivers.Spec,
 	return s, drivers.Final(err)
 }
 
-// distributionSettings has the addresses of the job only in the kernel's parameters. Drivers quote other values in errors
-// and send them to servers, and people who may see no secret can set them.
+// distributionSettings has the addresses of the job only in the kernel's parameters. Drivers quote other values in
+// errors and send them to servers, and people who may see no secret can set them.
 func distributionSettings(r state.Reader, host *model.HostRow, boot plan.Boot) (map[string]json.RawMessage, error) {
 	withLink, err := plan.DistributionSettings(r, host, boot)
 	if err != nil {
@@ -86,7 +96,8 @@ func distributionSettings(r state.Reader, host *model.HostRow, boot plan.Boot) (
 	return all, err
 }
 
-// Boot returns what the templates of a host's platform and distribution get besides the state. It has secrets if the host has a machine.
+// Boot returns what the templates of a host's platform and distribution get besides the state. It has secrets if the
+// host has a machine.
 func (d DriverQueries) Boot(r state.Reader, orgID, hostID string) (boot plan.Boot, err error) {
 	if d.Addresses != nil {
 		boot.Node, boot.Bus = d.Addresses()
@@ -117,5 +128,6 @@ func (d DriverQueries) loopbackWarning() string {
 	if u, err := url.Parse(bus[0]); err != nil || !net.ParseIP(u.Hostname()).IsLoopback() {
 		return ""
 	}
-	return "the machine cannot reach the bus at " + bus[0] + ": run muster server with --advertise or --public-bus-url, then destroy and provision it again"
+	return "the machine cannot reach the bus at " + bus[0] +
+		": run muster server with --advertise or --public-bus-url, then destroy and provision it again"
 }

@@ -67,7 +67,8 @@ func (l *BootList) Merge(r BootReport, now time.Time) {
 	}
 }
 
-// evict deletes the oldest boot of the IP address with the most, so one client that invents machines displaces only its own.
+// evict deletes the oldest boot of the IP address with the most, so one client that invents machines displaces only its
+// own.
 func (l *BootList) evict() {
 	count := map[string]int{}
 	for _, boot := range l.unknown {
@@ -92,7 +93,8 @@ func (l *BootList) Report(now time.Time) BootReport {
 	}
 }
 
-// unknownBoot returns the entry for a request. Anything on the network can send one, so it keeps only short, printable strings.
+// unknownBoot returns the entry for a request. Anything on the network can send one, so it keeps only short, printable
+// strings.
 func unknownBoot(req drivers.BootRequest, now time.Time) model.UnknownBoot {
 	claim := func(text string) string {
 		text = strings.Map(func(r rune) rune {
@@ -104,8 +106,14 @@ func unknownBoot(req drivers.BootRequest, now time.Time) model.UnknownBoot {
 		return model.CutText(text, maxClaim)
 	}
 	return model.UnknownBoot{
-		MAC: req.MAC, Serial: claim(req.Serial), Vendor: claim(req.Manufacturer), Product: claim(req.Product), UUID: claim(req.UUID),
-		Firmware: req.Firmware, Address: req.From.String(), Seen: now.UTC(),
+		MAC:      req.MAC,
+		Serial:   claim(req.Serial),
+		Vendor:   claim(req.Manufacturer),
+		Product:  claim(req.Product),
+		UUID:     claim(req.UUID),
+		Firmware: req.Firmware,
+		Address:  req.From.String(),
+		Seen:     now.UTC(),
 	}
 }
 
@@ -120,8 +128,11 @@ func (d DriverQueries) bootReport(ctx context.Context, p *model.PlatformRow, c d
 	return d.Boots.Report(ctx)
 }
 
-// physicalMachines lists the machines of a platform's hosts, and those that have booted from the network and belong to no host.
-func (d DriverQueries) physicalMachines(ctx context.Context, r state.Reader, p *model.PlatformRow, c drivers.Call) ([]model.PlatformObject, error) {
+// physicalMachines lists the machines of a platform's hosts, and those that have booted from the network and belong to
+// no host.
+func (d DriverQueries) physicalMachines(
+	ctx context.Context, r state.Reader, p *model.PlatformRow, c drivers.Call,
+) ([]model.PlatformObject, error) {
 	report, err := d.bootReport(ctx, p, c)
 	if err != nil {
 		return nil, err
@@ -129,14 +140,25 @@ func (d DriverQueries) physicalMachines(ctx context.Context, r state.Reader, p *
 	var all []model.PlatformObject
 	for _, boot := range report.Unknown {
 		if _, known := state.Find[model.InstanceRow](r, model.WithAddress(boot.MAC)); !known {
-			all = append(all, model.PlatformObject{ID: boot.MAC, Kind: string(drivers.KindMachine), Name: boot.MAC, Status: model.OwnedUnknown, Boot: &boot})
+			all = append(all, model.PlatformObject{
+				ID:     boot.MAC,
+				Kind:   string(drivers.KindMachine),
+				Name:   boot.MAC,
+				Status: model.OwnedUnknown,
+				Boot:   &boot,
+			})
 		}
 	}
 	for _, i := range state.List[model.InstanceRow](r, model.InstancesOf(p.OrgID)) {
 		if i.PlatformID == p.ID && len(i.Addresses) > 0 {
 			all = append(all, model.PlatformObject{
-				ID: i.Addresses[0], Kind: string(drivers.KindMachine), Name: i.Addresses[0], Status: model.OwnedInUse,
-				Host: hostOf(r, p.OrgID, i.ID), Instance: i.ID, State: string(i.State),
+				ID:       i.Addresses[0],
+				Kind:     string(drivers.KindMachine),
+				Name:     i.Addresses[0],
+				Status:   model.OwnedInUse,
+				Host:     hostOf(r, p.OrgID, i.ID),
+				Instance: i.ID,
+				State:    string(i.State),
 			})
 		}
 	}
@@ -151,14 +173,16 @@ func (d DriverQueries) DHCP(ctx context.Context, r state.Reader, p *model.Platfo
 	}
 	booter, ok := driver.(drivers.Booter)
 	if !ok {
-		return model.DHCPConfig{}, model.Errorf(model.Conflict, "the machines of platform %q do not boot from the network: only the driver pxe needs DHCP", p.Name)
+		return model.DHCPConfig{}, model.Errorf(model.Conflict,
+			"the machines of platform %q do not boot from the network: only the driver pxe needs DHCP", p.Name)
 	}
 	report, err := d.bootReport(ctx, p, call)
 	if err != nil {
 		return model.DHCPConfig{}, err
 	}
 	if len(report.Services) == 0 {
-		return model.DHCPConfig{}, model.Errorf(model.Conflict, "no node serves machines that boot from the network: the site's operator starts one with muster server --pxe-listen")
+		return model.DHCPConfig{}, model.Errorf(model.Conflict, "no node serves machines that boot from the network: "+
+			"the site's operator starts one with muster server --pxe-listen")
 	}
 	doc := booter.DHCP(report.Services[0])
 	for _, address := range report.Services {

@@ -15,8 +15,13 @@ import (
 
 func noteBoot(l *BootList, n int, from, claim string, at time.Time) {
 	l.Merge(BootReport{Unknown: []model.UnknownBoot{unknownBoot(drivers.BootRequest{
-		MAC: fmt.Sprintf("52:54:00:00:%02x:%02x", n>>8, n&255), From: netip.MustParseAddr(from), Firmware: "uefi",
-		UUID: claim, Serial: claim, Manufacturer: claim, Product: claim,
+		MAC:          fmt.Sprintf("52:54:00:00:%02x:%02x", n>>8, n&255),
+		From:         netip.MustParseAddr(from),
+		Firmware:     "uefi",
+		UUID:         claim,
+		Serial:       claim,
+		Manufacturer: claim,
+		Product:      claim,
 	}, at)}}, at)
 }
 
@@ -45,7 +50,8 @@ func TestLatestBootCountsUntilItExpires(t *testing.T) {
 	noteBoot(&l, 1, "10.0.0.1", " new\x1b[2J\u202e\xff ", now)
 	noteBoot(&l, 1, "10.0.0.1", "old", now.Add(-time.Hour))
 	l.Merge(BootReport{Services: service}, now)
-	if got := l.Report(now); len(got.Unknown) != 1 || got.Unknown[0].Serial != "new?[2J??" || !slices.Equal(got.Services, service) {
+	if got := l.Report(now); len(got.Unknown) != 1 || got.Unknown[0].Serial != "new?[2J??" ||
+		!slices.Equal(got.Services, service) {
 		t.Errorf("at once: %+v", got)
 	}
 	if got := l.Report(now.Add(2 * serviceSilence)); len(got.Unknown) != 1 || len(got.Services) != 0 {

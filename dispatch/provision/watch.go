@@ -21,7 +21,8 @@ const (
 	slowestRejoin = 15 * time.Second
 )
 
-// errAwaitsList means that a machine is not asked again before the next list. Repeating a wrong password may lock its account.
+// errAwaitsList means that a machine is not asked again before the next list. Repeating a wrong password may lock its
+// account.
 var errAwaitsList = errors.New("the query cannot succeed with these settings")
 
 // placeKey identifies a hypervisor or region of a platform. It is zero for machines that are not watched.
@@ -157,8 +158,8 @@ func (p *place) anyCall() (drivers.Driver, drivers.Call, error) {
 	return nil, drivers.Call{}, errors.New("it has no machines")
 }
 
-// subscribe reads events until the connection is lost. Beside that it lists all machines, to catch missed events. For a driver
-// without events it lists them once, and waits for the next turn.
+// subscribe reads events until the connection is lost. Beside that it lists all machines, to catch missed events. For a
+// driver without events it lists them once, and waits for the next turn.
 func (p *place) subscribe(ctx context.Context) error {
 	driver, call, err := p.anyCall()
 	if err != nil {
@@ -265,5 +266,7 @@ func (p *place) refresh(ctx context.Context, id, hostID string) error {
 	if err != nil {
 		return err
 	}
-	return p.update(ctx, func(tx *state.Tx) error { return orchestrate.RecordMachineStatus(tx, i, resultOf(m).MachineStatus) })
+	return p.update(ctx, func(tx *state.Tx) error {
+		return orchestrate.RecordMachineStatus(tx, i, resultOf(m).MachineStatus)
+	})
 }

@@ -17,9 +17,9 @@ import (
 	"github.com/muster-hq/muster/fsm/state"
 )
 
-// CheckWrite judges the platforms and settings that a transaction has written. admin is set for an administrator of the site, whose
-// platforms, addresses and paths it marks as approved. It returns warnings about settings that do not reach existing machines at
-// once, and about new machines that will get no agent. Error: Forbidden.
+// CheckWrite judges the platforms and settings that a transaction has written. admin is set for an administrator of the
+// site, whose platforms, addresses and paths it marks as approved. It returns warnings about settings that do not reach
+// existing machines at once, and about new machines that will get no agent. Error: Forbidden.
 //
 // Its refusals only come early. What protects the node is that a driver gets it for approved rows alone.
 func (d DriverQueries) CheckWrite(tx *state.Tx, admin bool) (warnings []string, err error) {
@@ -49,20 +49,23 @@ func (d DriverQueries) CheckWrite(tx *state.Tx, admin bool) (warnings []string, 
 		}
 	}
 	if d.lacksAgentPackages(tx) {
-		warnings = append(warnings, "the installation of the agent will fail, unless an image has it already, since the node has no agent packages: "+
-			"install the server's package, or run make packages and start the node with --agent-packages dist/agent")
+		warnings = append(warnings,
+			"the installation of the agent will fail, unless an image has it already, since the node has no agent packages: "+
+				"install the server's package, or run make packages and start the node with --agent-packages dist/agent")
 	}
 	return warnings, nil
 }
 
-// lacksAgentPackages reports whether a transaction provisions a machine that is to download its agent from a node that has none.
+// lacksAgentPackages reports whether a transaction provisions a machine that is to download its agent from a node that
+// has none.
 func (d DriverQueries) lacksAgentPackages(tx *state.Tx) bool {
 	if d.HasAgentPackages == nil || d.Drivers.Any != nil { // simulated machines download nothing
 		return false
 	}
 	for _, e := range state.Changed[model.InstanceRow](tx) {
 		if i := e.New; i != nil && i.Provisioning && !i.Agentless && (e.Old == nil || e.Old.ID != i.ID) {
-			if _, dist, err := lookup.DistributionOf(tx.Untracked(), i.OrgID, i.HostID); err == nil && plan.DownloadsAgent(tx.Untracked(), dist) {
+			if _, dist, err := lookup.DistributionOf(tx.Untracked(), i.OrgID, i.HostID); err == nil &&
+				plan.DownloadsAgent(tx.Untracked(), dist) {
 				return !d.HasAgentPackages()
 			}
 		}
@@ -71,7 +74,8 @@ func (d DriverQueries) lacksAgentPackages(tx *state.Tx) bool {
 }
 
 func isUnchanged(e state.RowChange[model.SettingRow]) bool {
-	return e.Old != nil && e.New != nil && string(e.Old.Value) == string(e.New.Value) && e.Old.Link == e.New.Link && e.Old.Property == e.New.Property
+	return e.Old != nil && e.New != nil && string(e.Old.Value) == string(e.New.Value) &&
+		e.Old.Link == e.New.Link && e.Old.Property == e.New.Property
 }
 
 func isLocal(driver drivers.Driver, settings map[string]json.RawMessage) bool {
@@ -80,11 +84,13 @@ func isLocal(driver drivers.Driver, settings map[string]json.RawMessage) bool {
 }
 
 func errLocalPlatform(name string) error {
-	return model.Errorf(model.Forbidden, "platform %q uses the server's own hypervisor, which equals root on that machine: only an administrator of "+
-		"the site may create or change it; for another hypervisor give its address", name)
+	return model.Errorf(model.Forbidden,
+		"platform %q uses the server's own hypervisor, which equals root on that machine: only an administrator of "+
+			"the site may create or change it; for another hypervisor give its address", name)
 }
 
-// checkPlatform approves a platform on the node itself, or refuses its change by somebody who is no administrator of the site.
+// checkPlatform approves a platform on the node itself, or refuses its change by somebody who is no administrator of
+// the site.
 func (d DriverQueries) checkPlatform(tx *state.Tx, id string, admin bool) error {
 	p, ok := state.Edit[model.PlatformRow](tx, id)
 	if !ok {
@@ -108,24 +114,29 @@ func (d DriverQueries) checkPlatform(tx *state.Tx, id string, admin bool) error 
 // checkSetting approves or refuses a new value that is an address of the node or may be a path on a hypervisor.
 func (d DriverQueries) checkSetting(tx *state.Tx, e state.RowChange[model.SettingRow], admin bool) error {
 	row := *e.New
-	if level := row.Owner.Level; level == model.LevelContext || level == model.LevelHostgroup || level == model.LevelRole { // drivers do not get these
+	// drivers do not get these
+	if level := row.Owner.Level; level == model.LevelContext || level == model.LevelHostgroup || level == model.LevelRole {
 		return nil
 	}
 	local := slices.ContainsFunc(slices.Collect(maps.Values(d.Drivers.ByClass)), func(driver drivers.Driver) bool {
-		return row.Name == driver.Describe().Connection && len(row.Value) > 0 && isLocal(driver, map[string]json.RawMessage{row.Name: row.Value})
+		return row.Name == driver.Describe().Connection && len(row.Value) > 0 &&
+			isLocal(driver, map[string]json.RawMessage{row.Name: row.Value})
 	})
 	isPath := slices.Contains(model.PathKeys(), model.Spellings(row.Name)[0])
 	switch {
 	case isUnchanged(e):
 	case row.Owner.Level == model.LevelPlatform && d.isUnusedAddress(tx.Untracked(), &row):
-		return model.Errorf(model.Invalid, "setting %q: this platform is reached through the agent in %s, whose hypervisor: in agent.yaml is the address",
+		return model.Errorf(model.Invalid,
+			"setting %q: this platform is reached through the agent in %s, whose hypervisor: in agent.yaml is the address",
 			row.Name, model.AgentHostKey)
 	case local && !admin && d.organizationCall(tx.Untracked(), row.Owner.OrgID).Reach.Local:
-		return model.Errorf(model.Forbidden, "setting %q names the server's own hypervisor, which equals root on that machine: "+
-			"only an administrator of the site may set that", row.Name)
+		return model.Errorf(model.Forbidden,
+			"setting %q names the server's own hypervisor, which equals root on that machine: "+
+				"only an administrator of the site may set that", row.Name)
 	case isPath && namesFile(tx.Untracked(), &row):
-		return model.Errorf(model.Forbidden, "setting %q: only a distribution may name a path on the hypervisor: set it there, "+
-			"or give a URL or the name of a volume of the pool", row.Name)
+		return model.Errorf(model.Forbidden,
+			"setting %q: only a distribution may name a path on the hypervisor: set it there, "+
+				"or give a URL or the name of a volume of the pool", row.Name)
 	}
 	row.Approved = (local || isPath) && row.Kind() == model.SettingSimple && (admin || (isUnchanged(e) && e.Old.Approved))
 	if row.Approved == e.New.Approved {
@@ -134,8 +145,8 @@ func (d DriverQueries) checkSetting(tx *state.Tx, e state.RowChange[model.Settin
 	return state.Put(tx, &row)
 }
 
-// namesFile reports whether a setting would give the machine of a single host a file of the hypervisor. Higher levels may mean
-// the key for an application, so their values are refused when a machine gets them.
+// namesFile reports whether a setting would give the machine of a single host a file of the hypervisor. Higher levels
+// may mean the key for an application, so their values are refused when a machine gets them.
 func namesFile(r state.Reader, row *model.SettingRow) bool {
 	key := model.Spellings(row.Name)[0]
 	hostID := row.Owner.ID
@@ -148,7 +159,8 @@ func namesFile(r state.Reader, row *model.SettingRow) bool {
 		return false
 	}
 	attachment, _, err := lookup.DistributionOf(r, row.Owner.OrgID, hostID)
-	return err == nil && (key == model.FlavorImage || textOf(valueAt(r, []model.Owner{lookup.OwnerOf(attachment)}, model.FlavorMirror)) == "")
+	return err == nil &&
+		(key == model.FlavorImage || textOf(valueAt(r, []model.Owner{lookup.OwnerOf(attachment)}, model.FlavorMirror)) == "")
 }
 
 // valueAt returns the effective value of a key. Later owners take precedence.
@@ -161,7 +173,8 @@ func valueAt(r state.Reader, owners []model.Owner, key string) json.RawMessage {
 	return nil
 }
 
-// isApproved reports false if the setting that gives a call its address leads to the node, and is neither approved nor the platform's own.
+// isApproved reports false if the setting that gives a call its address leads to the node, and is neither approved nor
+// the platform's own.
 func isApproved(r state.Reader, driver drivers.Driver, owners []model.Owner, key string) bool {
 	for _, owner := range slices.Backward(owners) {
 		if row := plan.ActiveSetting(r, plan.ChainOf(r, owner), key); row != nil {
@@ -182,7 +195,9 @@ func (d DriverQueries) lateEffect(r state.Reader, e state.RowChange[model.Settin
 		switch {
 		case !atStart && !slices.Contains(about.AtCreate, row.Name), isUnchanged(e), !reachesMachine(r, row.Owner):
 		case atStart:
-			return fmt.Sprintf("%s: existing machines get the new value at their next start: run muster machine stop, then muster machine start", row.Name)
+			return fmt.Sprintf(
+				"%s: existing machines get the new value at their next start: run muster machine stop, then muster machine start",
+				row.Name)
 		default:
 			return fmt.Sprintf("%s: existing machines keep the value with which they were created", row.Name)
 		}

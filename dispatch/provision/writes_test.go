@@ -35,17 +35,24 @@ type libvirtSite struct {
 
 // newLibvirtSite creates a site whose operator allows the node's own libvirt. url is that of the platform.
 func newLibvirtSite(t *testing.T, url string) *libvirtSite {
-	s := &libvirtSite{World: rulestest.New(t), DriverQueries: provision.DriverQueries{
-		Drivers:      drivers.Set{ByClass: map[string]drivers.Driver{libvirt.Class: libvirt.New()}},
-		Reach:        func(string) drivers.Reach { return drivers.Reach{Local: true} },
-		ClusterID:    func() string { return "here" },
-		MachineToken: func(state.Reader, *model.InstanceRow) (string, error) { return "token", nil },
-	}}
+	s := &libvirtSite{
+		World: rulestest.New(t),
+		DriverQueries: provision.DriverQueries{
+			Drivers:      drivers.Set{ByClass: map[string]drivers.Driver{libvirt.Class: libvirt.New()}},
+			Reach:        func(string) drivers.Reach { return drivers.Reach{Local: true} },
+			ClusterID:    func() string { return "here" },
+			MachineToken: func(state.Reader, *model.InstanceRow) (string, error) { return "token", nil },
+		},
+	}
 	s.Do(s.as(admin, s.createPlatform("lab", textSetting(keyURL, url))))
 	s.Do(func(tx *state.Tx) error {
 		d, err := orchestrate.CreateDistribution(tx, s.Org, model.Distribution{Name: "os"}, "")
 		s.Must(err)
-		h, err := orchestrate.CreateHost(tx, s.Org, s.Env, model.Host{Name: "web1", Platform: new("lab"), Distribution: new("os")})
+		h, err := orchestrate.CreateHost(tx, s.Org, s.Env, model.Host{
+			Name:         "web1",
+			Platform:     new("lab"),
+			Distribution: new("os"),
+		})
 		s.Must(err)
 		onPlatform, p, _ := lookup.PlatformOf(tx, s.Org, h.ID)
 		onDistribution, _, _ := lookup.DistributionOf(tx, s.Org, h.ID)
@@ -78,7 +85,10 @@ func (s *libvirtSite) as(admin bool, write rulestest.Write) rulestest.Write {
 func (s *libvirtSite) createPlatform(name string, settings ...model.Setting) rulestest.Write {
 	return func(tx *state.Tx) error {
 		return rulestest.Err(orchestrate.CreatePlatform(tx, s.Org, model.Platform{
-			Name: name, Driver: model.Driver{ClassName: libvirt.Class}, Settings: settings, Files: []model.File{{Name: "libvirt.domain.fmt"}},
+			Name:     name,
+			Driver:   model.Driver{ClassName: libvirt.Class},
+			Settings: settings,
+			Files:    []model.File{{Name: "libvirt.domain.fmt"}},
 		}))
 	}
 }
@@ -119,10 +129,13 @@ func TestPathOnTheHypervisorComesOnlyFromTheDistribution(t *testing.T) {
 			s.expectFinding(refusal, false, put(o, textSetting(key, "http://example.org/a")))
 		}
 		s.expectFinding(refusal, false, put(s.distribution, textSetting(key, "/srv/a")))
-		s.expectFinding(refusal, true, put(s.distribution, textSetting("disk", "/dev/sda")), put(s.host, s.link(key, s.distribution, "disk")))
-		s.expectFinding(refusal, true, put(s.host, textSetting("x", "/etc/shadow")), put(s.distribution, s.link(key, s.host, "x")))
+		s.expectFinding(refusal, true, put(s.distribution, textSetting("disk", "/dev/sda")),
+			put(s.host, s.link(key, s.distribution, "disk")))
+		s.expectFinding(refusal, true, put(s.host, textSetting("x", "/etc/shadow")),
+			put(s.distribution, s.link(key, s.host, "x")))
 		for _, template := range []string{"${x}", "/${x}", "/e${x}", "/./${x}", "<#if true>${x}</#if>"} {
-			s.expectFinding(refusal, true, put(s.host, textSetting("x", "/etc/shadow")), put(s.distribution, textSetting(key, template)))
+			s.expectFinding(refusal, true, put(s.host, textSetting("x", "/etc/shadow")),
+				put(s.distribution, textSetting(key, template)))
 		}
 		below := put(s.distribution, textSetting(key, "/srv/${x}"))
 		s.expectFinding(key+": ", false, below, put(s.host, textSetting("x", "a/b")))
@@ -133,8 +146,10 @@ func TestPathOnTheHypervisorComesOnlyFromTheDistribution(t *testing.T) {
 	s.expectFinding(refusal, true, put(s.distributionContext, textSetting("initrd", "/etc/shadow")))
 	installer := put(s.distribution, textSetting("mirror", "http://example.org"), textSetting("vmlinuzPath", "/linux"))
 	s.expectFinding(refusal, false, installer, put(s.host, textSetting("initrdPath", "/initrd")))
-	s.expectFinding(refusal, true, installer, put(s.host, textSetting("initrdPath", "/etc/shadow"), textSetting("mirror", "/")))
-	s.expectFinding(refusal, true, installer, put(s.host, textSetting("initrdPath", "/etc/shadow"), textSetting("image", "debian.img")))
+	s.expectFinding(refusal, true, installer,
+		put(s.host, textSetting("initrdPath", "/etc/shadow"), textSetting("mirror", "/")))
+	s.expectFinding(refusal, true, installer,
+		put(s.host, textSetting("initrdPath", "/etc/shadow"), textSetting("image", "debian.img")))
 }
 
 func TestTemplateGetsNoPathThatTheDriverHasNotChecked(t *testing.T) {
@@ -142,9 +157,11 @@ func TestTemplateGetsNoPathThatTheDriverHasNotChecked(t *testing.T) {
 	s := newLibvirtSite(t, remoteURL)
 	s.Do(put(s.host, textSetting("initrd", "/etc/shadow")))
 	s.Do(func(tx *state.Tx) error {
-		return orchestrate.PutFileContent(tx, s.Org, s.platform.ID, "libvirt.domain.fmt", []byte(`${_distribution.initrd!"none"}`))
+		return orchestrate.PutFileContent(tx, s.Org, s.platform.ID, "libvirt.domain.fmt",
+			[]byte(`${_distribution.initrd!"none"}`))
 	})
-	if text, err := plan.RenderForMachine(plan.RenderPlatformFile, s.DB.Local(), s.Org, s.host.ID, "libvirt.domain.fmt", plan.Boot{}); string(text) != "none" {
+	if text, err := plan.RenderForMachine(plan.RenderPlatformFile, s.DB.Local(), s.Org, s.host.ID,
+		"libvirt.domain.fmt", plan.Boot{}); string(text) != "none" {
 		t.Errorf("got %q, %v", text, err)
 	}
 }
@@ -189,10 +206,12 @@ func TestOnlySiteAdministratorChangesPlatformOnTheNode(t *testing.T) {
 		"parameter": func(tx *state.Tx) error {
 			return rulestest.Err(orchestrate.CreateParameter(tx, s.Org, s.platform.ID, model.Parameter{Name: "n", Key: "k"}))
 		},
-		"setting":             put(s.platform, textSetting("vm_memory", "1")),
-		"move away":           put(s.platform, textSetting(keyURL, remoteURL)),
-		"move to the node":    put(far, textSetting(keyURL, "qemu+unix:///system")),
-		"delete the URL":      func(tx *state.Tx) error { return orchestrate.DeleteSetting(tx, far, keyURL, orchestrate.Trigger{}) },
+		"setting":          put(s.platform, textSetting("vm_memory", "1")),
+		"move away":        put(s.platform, textSetting(keyURL, remoteURL)),
+		"move to the node": put(far, textSetting(keyURL, "qemu+unix:///system")),
+		"delete the URL": func(tx *state.Tx) error {
+			return orchestrate.DeleteSetting(tx, far, keyURL, orchestrate.Trigger{})
+		},
 		"URL of host":         put(s.host, textSetting(keyURL, "test:///etc/passwd")),
 		"empty URL":           put(s.platformContext, textSetting(keyURL, "")),
 		"URL of environment":  put(s.environment, textSetting(keyURL, localURL)),
@@ -205,7 +224,11 @@ func TestOnlySiteAdministratorChangesPlatformOnTheNode(t *testing.T) {
 			t.Errorf("%s by an administrator: %v", name, err)
 		}
 	}
-	doc := model.Platform{Name: "p", Driver: model.Driver{ClassName: libvirt.Class}, Settings: []model.Setting{textSetting(keyURL, localURL)}}
+	doc := model.Platform{
+		Name:     "p",
+		Driver:   model.Driver{ClassName: libvirt.Class},
+		Settings: []model.Setting{textSetting(keyURL, localURL)},
+	}
 	s.ExpectError(s.Test(t.Context(), s.DB.Local(), s.Org, doc, member, nil), model.Forbidden, "administrator")
 	s.ExpectError(s.Test(t.Context(), s.DB.Local(), s.Org, doc, admin, nil), model.Invalid, "/nonexistent")
 }
@@ -252,7 +275,13 @@ func TestSettingThatExistingMachinesGetLaterOrNeverWarns(t *testing.T) {
 	}
 	expect(s.host, "vm_memory", "")
 	s.Do(func(tx *state.Tx) error {
-		return state.Put(tx, &model.InstanceRow{ID: model.NewID(), OrgID: s.Org, HostID: s.host.ID, PlatformID: s.platform.ID, Handle: "{}"})
+		return state.Put(tx, &model.InstanceRow{
+			ID:         model.NewID(),
+			OrgID:      s.Org,
+			HostID:     s.host.ID,
+			PlatformID: s.platform.ID,
+			Handle:     "{}",
+		})
 	})
 	for _, o := range []model.Owner{s.platformContext, s.host, s.environment, s.organization, s.platform} {
 		expect(o, "vm_memory", "at their next start")
@@ -278,7 +307,9 @@ func TestDryRunShowsTheTypeThatTheDomainGets(t *testing.T) {
 		s.Do(func(tx *state.Tx) error {
 			return orchestrate.PutFileContent(tx, s.Org, s.platform.ID, file, []byte(template))
 		})
-		s.ExpectJSON(s.DryRun(func(tx *state.Tx) error { return orchestrate.Provision(tx, s.Org, s.host.ID, s.Driver) }), want...)
+		s.ExpectJSON(s.DryRun(func(tx *state.Tx) error {
+			return orchestrate.Provision(tx, s.Org, s.host.ID, s.Driver)
+		}), want...)
 	}
 }
 
@@ -296,7 +327,8 @@ func TestMachineThatLeftItsPlatformIsKeptWhileItsAgentIsConnected(t *testing.T) 
 			"provision": func(tx *state.Tx) error { return orchestrate.Provision(tx, w.org, w.host, w.driver) },
 			"destroy":   func(tx *state.Tx) error { return orchestrate.Destroy(tx, w.org, w.host) },
 		} {
-			if err := w.db.Update(w.t.Context(), write); model.CodeOf(err) != model.Conflict || !strings.Contains(err.Error(), "muster machine forget") {
+			if err := w.db.Update(w.t.Context(), write); model.CodeOf(err) != model.Conflict ||
+				!strings.Contains(err.Error(), "muster machine forget") {
 				w.t.Errorf("%s: %v", name, err)
 			}
 		}
@@ -316,13 +348,19 @@ func TestProvisioningWarnsIfTheNodeHasNoAgentToInstall(t *testing.T) {
 		s := newLibvirtSite(t, remoteURL)
 		s.HasAgentPackages = func() bool { return c.packages }
 		tx := state.DryRun(s.DB.Local(), "")
-		d, err := orchestrate.CreateDistribution(tx, s.Org, model.Distribution{Name: "cloud", Files: []model.File{{Name: "user-data"}}}, "")
+		d, err := orchestrate.CreateDistribution(tx, s.Org,
+			model.Distribution{Name: "cloud", Files: []model.File{{Name: "user-data"}}}, "")
 		s.Must(err)
 		s.Must(orchestrate.PutFileContent(tx, s.Org, d.ID, "user-data", []byte(c.file)))
-		h, err := orchestrate.CreateHost(tx, s.Org, s.Env, model.Host{Name: "web2", Platform: new("lab"), Distribution: new("cloud")})
+		h, err := orchestrate.CreateHost(tx, s.Org, s.Env, model.Host{
+			Name:         "web2",
+			Platform:     new("lab"),
+			Distribution: new("cloud"),
+		})
 		s.Must(err)
 		s.Must(orchestrate.Provision(tx, s.Org, h.ID, s.Driver))
-		if warnings, err := s.CheckWrite(tx, admin); err != nil || strings.Contains(fmt.Sprint(warnings), "no agent packages") != c.warns {
+		if warnings, err := s.CheckWrite(tx, admin); err != nil ||
+			strings.Contains(fmt.Sprint(warnings), "no agent packages") != c.warns {
 			t.Errorf("%+v: %q, %v", c, warnings, err)
 		}
 	}
@@ -332,11 +370,15 @@ func TestScriptOfPXERendersInAPreview(t *testing.T) {
 	t.Parallel()
 	w := rulestest.New(t)
 	tx := state.DryRun(w.DB.Local(), "")
-	_, err := orchestrate.CreatePlatform(tx, w.Org, model.Platform{Name: "rack", Driver: model.Driver{ClassName: pxe.Class}})
+	_, err := orchestrate.CreatePlatform(tx, w.Org, model.Platform{
+		Name:   "rack",
+		Driver: model.Driver{ClassName: pxe.Class},
+	})
 	w.Must(err)
 	h, err := orchestrate.CreateHost(tx, w.Org, w.Env, model.Host{Name: "web1", Platform: new("rack")})
 	w.Must(err)
-	script, err := plan.RenderPlatformFile(tx, w.Org, h.ID, "pxe.ipxe.fmt", plan.SeeAll, plan.Boot{Files: pxe.New().Defaults().Files})
+	script, err := plan.RenderPlatformFile(tx, w.Org, h.ID, "pxe.ipxe.fmt", plan.SeeAll,
+		plan.Boot{Files: pxe.New().Defaults().Files})
 	if err != nil || !strings.Contains(string(script), "kernel http://MIRROR/KERNEL ") {
 		t.Errorf("%s, %v", script, err)
 	}

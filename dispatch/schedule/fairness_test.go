@@ -48,7 +48,12 @@ func TestDutiesThatRenderDoNotWaitForOneOrganization(t *testing.T) {
 					w.org = o.ID
 					return err
 				})
-				w.job(model.Job{Name: "j", Action: "DELETE_HOST", Input: "organizations/" + org + "/environments/Default/hosts/a", Cron: "* * * * *"})
+				w.job(model.Job{
+					Name:   "j",
+					Action: "DELETE_HOST",
+					Input:  "organizations/" + org + "/environments/Default/hosts/a",
+					Cron:   "* * * * *",
+				})
 				w.do(func(tx *state.Tx) error {
 					return state.Put(tx, &model.RolloutRow{OrgID: w.org, ID: "r", Active: true, Unlisted: 1})
 				})

@@ -31,7 +31,8 @@ type Config struct {
 	Retry time.Duration    // delay after an error of the store; default 1 s
 }
 
-// Run runs jobs until ctx ends. It returns an error if the term has ended, or if a schedule cannot be corrected at the start.
+// Run runs jobs until ctx ends. It returns an error if the term has ended, or if a schedule cannot be corrected at the
+// start.
 func Run(ctx context.Context, cfg Config) error {
 	if cfg.Now == nil {
 		cfg.Now = time.Now

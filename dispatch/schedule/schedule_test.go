@@ -84,14 +84,18 @@ func (w *fixture) startLeader() (stop func()) {
 	ctx, cancel := context.WithCancel(context.Background())
 	done := make(chan error, 1)
 	go func() {
-		done <- schedule.Run(ctx, schedule.Config{Store: w.db, Log: slog.New(slog.DiscardHandler), World: jobs.World{
-			May: func(_ state.Reader, _ model.JobActor, h *model.HostRow, _ model.Right) bool {
-				w.mu.Lock()
-				defer w.mu.Unlock()
-				w.asked = append(w.asked, h.OrgID)
-				return w.allowed
+		done <- schedule.Run(ctx, schedule.Config{
+			Store: w.db,
+			Log:   slog.New(slog.DiscardHandler),
+			World: jobs.World{
+				May: func(_ state.Reader, _ model.JobActor, h *model.HostRow, _ model.Right) bool {
+					w.mu.Lock()
+					defer w.mu.Unlock()
+					w.asked = append(w.asked, h.OrgID)
+					return w.allowed
+				},
 			},
-		}})
+		})
 	}()
 	return func() {
 		cancel()
@@ -195,12 +199,18 @@ func TestJobsOfOrganizationsTakeTurns(t *testing.T) {
 			return err
 		})
 		w.host("a")
-		w.job(model.Job{Name: "a", Action: "DELETE_HOST", Input: "organizations/quiet/environments/Default/hosts/a", Date: at})
+		w.job(model.Job{
+			Name:   "a",
+			Action: "DELETE_HOST",
+			Input:  "organizations/quiet/environments/Default/hosts/a",
+			Date:   at,
+		})
 		stop := w.startLeader()
 		time.Sleep(2 * time.Minute)
 		synctest.Wait()
 		stop()
-		if first := slices.Index(w.asked, w.org); first < 0 || first > 4 || len(w.asked) < 41 || w.asked[len(w.asked)-1] != busy {
+		if first := slices.Index(w.asked, w.org); first < 0 || first > 4 ||
+			len(w.asked) < 41 || w.asked[len(w.asked)-1] != busy {
 			t.Errorf("the other organization's job was number %d of %d", first, len(w.asked))
 		}
 	})

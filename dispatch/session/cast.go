@@ -19,8 +19,8 @@ import (
 	"github.com/muster-hq/muster/fsm/model"
 )
 
-// A stored recording is a series of records: a length of 4 bytes, and lines of asciicast that are encrypted with AES-GCM. The nonce is the
-// number of the record, so records cannot be removed or reordered.
+// A stored recording is a series of records: a length of 4 bytes, and lines of asciicast that are encrypted with
+// AES-GCM. The nonce is the number of the record, so records cannot be removed or reordered.
 const (
 	recordHeader = 4
 	maxRecord    = 16 * wire.MaxFrame // an event is escaped and written twice
@@ -53,7 +53,8 @@ func (r *records) seal(lines []byte) []byte {
 	return r.aead.Seal(header, r.nextNonce(), lines, nil)
 }
 
-// open reads the next record. It returns io.EOF also within a record, which a crash or a running session leaves incomplete.
+// open reads the next record. It returns io.EOF also within a record, which a crash or a running session leaves
+// incomplete.
 func (r *records) open(from io.Reader) ([]byte, error) {
 	var header [recordHeader]byte
 	_, err := io.ReadFull(from, header[:])
@@ -168,6 +169,8 @@ func castHeader(row *model.HostSessionRow, first []byte) []byte {
 	if json.Unmarshal(first, &event) == nil && event[1] == "r" {
 		width, height, _ = parseSize(fmt.Sprint(event[2]))
 	}
-	title, _ := json.Marshal(fmt.Sprintf("%s as %s@%s/%s", row.User, row.Account, row.Environment, row.Host)) // a string cannot fail
-	return fmt.Appendf(nil, `{"version": 2, "width": %d, "height": %d, "timestamp": %d, "title": %s}`+"\n", width, height, row.Began.Unix(), title)
+	// A string cannot fail.
+	title, _ := json.Marshal(fmt.Sprintf("%s as %s@%s/%s", row.User, row.Account, row.Environment, row.Host))
+	return fmt.Appendf(nil, `{"version": 2, "width": %d, "height": %d, "timestamp": %d, "title": %s}`+"\n",
+		width, height, row.Began.Unix(), title)
 }

@@ -15,8 +15,8 @@ import (
 	"github.com/muster-hq/muster/fsm/model"
 )
 
-// Between nodes, the request for a recording is the line "ORGANIZATION SESSION" with the ids. The response is its size in 8 bytes, and its
-// encrypted content; for a missing one it is empty.
+// Between nodes, the request for a recording is the line "ORGANIZATION SESSION" with the ids. The response is its size
+// in 8 bytes, and its encrypted content; for a missing one it is empty.
 const (
 	requestTimeout = 5 * time.Second
 	fetchTimeout   = 10 * time.Minute
@@ -71,7 +71,9 @@ func (r *Relay) openLocal(orgID, id string) (io.ReadCloser, int64, error) {
 	return f, r.files.size(orgID, id), err
 }
 
-func (r *Relay) openRemote(ctx context.Context, node string, row *model.HostSessionRow) (_ io.ReadCloser, size int64, err error) {
+func (r *Relay) openRemote(
+	ctx context.Context, node string, row *model.HostSessionRow,
+) (_ io.ReadCloser, size int64, err error) {
 	conn, err := r.cfg.DialNode(ctx, node)
 	if err != nil {
 		return nil, 0, err
@@ -87,7 +89,8 @@ func (r *Relay) openRemote(ctx context.Context, node string, row *model.HostSess
 	return conn, size, nil
 }
 
-// read decrypts the recording that a node has to cast, and writes its encrypted form to stored. It fails unless the recording is complete.
+// read decrypts the recording that a node has to cast, and writes its encrypted form to stored. It fails unless the
+// recording is complete.
 func (r *Relay) read(ctx context.Context, node string, row *model.HostSessionRow, cast, stored io.Writer) (err error) {
 	var source io.ReadCloser
 	var size int64
@@ -114,8 +117,8 @@ func (r *Relay) read(ctx context.Context, node string, row *model.HostSessionRow
 	return nil
 }
 
-// WriteRecording writes the recording of a session as asciicast v2, from the first node that has it undamaged. If there is none, it writes
-// nothing and returns Conflict.
+// WriteRecording writes the recording of a session as asciicast v2, from the first node that has it undamaged. If there
+// is none, it writes nothing and returns Conflict.
 func (r *Relay) WriteRecording(ctx context.Context, w io.Writer, row *model.HostSessionRow) error {
 	holders := []string{row.Node, row.Copy}
 	if row.Copy == r.cfg.Node || (row.Copy != "" && !r.cfg.Members()[row.Node]) {
@@ -131,7 +134,8 @@ func (r *Relay) WriteRecording(ctx context.Context, w io.Writer, row *model.Host
 		}
 		r.cfg.Log.Warn("a recording cannot be read", "session", row.ID, "from", node, "error", err)
 	}
-	return model.Errorf(model.Conflict, "no node that answers has the recording undamaged: see muster cluster status, and the log of node %s", r.cfg.Node)
+	return model.Errorf(model.Conflict,
+		"no node that answers has the recording undamaged: see muster cluster status, and the log of node %s", r.cfg.Node)
 }
 
 // copy makes this node the second one with a recording.

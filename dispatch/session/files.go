@@ -11,7 +11,8 @@ import (
 	"github.com/muster-hq/muster/fsm/model"
 )
 
-// minCharge is what the smallest recording counts, in bytes. So the limit on bytes also bounds the number of files and rows.
+// minCharge is what the smallest recording counts, in bytes. So the limit on bytes also bounds the number of files and
+// rows.
 const minCharge = 32 << 10
 
 // files are the recordings on this node's disk, as ORGANIZATION/SESSION by id. It is safe for concurrent use.
@@ -47,8 +48,8 @@ func (f *files) each(visit func(orgID string, file fs.FileInfo)) error {
 	})
 }
 
-// charge counts bytes for an organization. It returns Conflict if they do not fit: deleting older recordings instead would let a user
-// remove the traces of a session by opening more.
+// charge counts bytes for an organization. It returns Conflict if they do not fit: deleting older recordings instead
+// would let a user remove the traces of a session by opening more.
 func (f *files) charge(orgID string, bytes int64) error {
 	if bytes > 0 && f.full() {
 		return model.Errorf(model.Conflict, "the node's disk has no space for recordings: ask an administrator of the site")
@@ -56,7 +57,9 @@ func (f *files) charge(orgID string, bytes int64) error {
 	f.mu.Lock()
 	defer f.mu.Unlock()
 	if bytes > 0 && f.used[orgID]+bytes > f.limit {
-		return model.Errorf(model.Conflict, "the organization's recordings fill their %d MiB: ask an administrator of the site to raise --recording-mib", f.limit>>20)
+		return model.Errorf(model.Conflict,
+			"the organization's recordings fill their %d MiB: ask an administrator of the site to raise --recording-mib",
+			f.limit>>20)
 	}
 	f.used[orgID] += bytes
 	return nil
@@ -109,7 +112,8 @@ type file struct {
 func (f *file) Write(p []byte) (int, error) {
 	size := f.size + int64(len(p))
 	if size > maxRecording {
-		return 0, model.Errorf(model.Conflict, "the recording has reached %d MiB: copy large output without a terminal", maxRecording>>20)
+		return 0, model.Errorf(model.Conflict, "the recording has reached %d MiB: copy large output without a terminal",
+			maxRecording>>20)
 	}
 	if size > f.charged {
 		more := size - f.charged + minCharge

@@ -1,4 +1,5 @@
-// Package session relays SSH between clients and machines, and keeps the recordings. It runs on every node. See DESIGN.md.
+// Package session relays SSH between clients and machines, and keeps the recordings. It runs on every node. See
+// DESIGN.md.
 package session
 
 import (
@@ -81,9 +82,15 @@ type Conn = interface {
 	Reason() string
 }
 
-// Open opens a session; ctx covers only that. It stores row in one transaction with the writes of audit, before the agent is asked. The session
-// ends when allowed returns an error. The caller must close it. Errors: Conflict or Unavailable at a limit, and those of the agent and the functions.
-func (r *Relay) Open(ctx context.Context, row model.HostSessionRow, audit func(*state.Tx) error, allowed func(state.Reader) error) (Conn, error) {
+// Open opens a session; ctx covers only that. It stores row in one transaction with the writes of audit, before the
+// agent is asked. The session ends when allowed returns an error. The caller must close it. Errors: Conflict or
+// Unavailable at a limit, and those of the agent and the functions.
+func (r *Relay) Open(
+	ctx context.Context,
+	row model.HostSessionRow,
+	audit func(*state.Tx) error,
+	allowed func(state.Reader) error,
+) (Conn, error) {
 	row.Node = r.cfg.Node
 	row.Secret = make([]byte, 32)
 	_, _ = rand.Read(row.Secret) // never fails
@@ -118,7 +125,8 @@ func (r *Relay) connect(ctx context.Context, s *session, audit func(*state.Tx) e
 			return model.Errorf(model.Conflict, "the machine of the host has no agent")
 		}
 		if len(state.Keys[model.HostSessionRow](tx, model.OpenSessionsOfHost(s.row.HostID))) >= maxPerHost {
-			return model.Errorf(model.Conflict, "the host has %d open sessions, which is the limit: see muster host session list --open", maxPerHost)
+			return model.Errorf(model.Conflict,
+				"the host has %d open sessions, which is the limit: see muster host session list --open", maxPerHost)
 		}
 		row := s.row
 		row.Began = tx.Now()
@@ -135,7 +143,12 @@ func (r *Relay) connect(ctx context.Context, s *session, audit func(*state.Tx) e
 	}
 	var stream net.Conn
 	if _, err = r.cfg.Store.View(ctx); err == nil { // so that the local state has the row
-		stream, err = r.cfg.DialAgent(ctx, s.agent, wire.SessionParams{ID: s.row.ID, User: s.row.User, Account: s.row.Account, Browser: s.row.Client == model.ClientBrowser})
+		stream, err = r.cfg.DialAgent(ctx, s.agent, wire.SessionParams{
+			ID:      s.row.ID,
+			User:    s.row.User,
+			Account: s.row.Account,
+			Browser: s.row.Client == model.ClientBrowser,
+		})
 	}
 	if err != nil { // the audit log keeps the attempt
 		r.update(context.WithoutCancel(ctx), s.row.ID, func(tx *state.Tx, row *model.HostSessionRow) error {
@@ -187,7 +200,9 @@ func (r *Relay) add(s *session) error {
 		}
 	}
 	if count >= maxPerOrganization {
-		return model.Errorf(model.Conflict, "the organization has %d open sessions on this node, which is the limit: see muster host session list --open", maxPerOrganization)
+		return model.Errorf(model.Conflict,
+			"the organization has %d open sessions on this node, which is the limit: see muster host session list --open",
+			maxPerOrganization)
 	}
 	r.open[s.row.ID] = s
 	return nil

@@ -47,7 +47,13 @@ func newRig(t *testing.T, limit int64, names ...string) *rig {
 	r := &rig{World: w, DB: w.DB, host: w.Enroll("agent", "web1"), nodes: map[string]*Relay{}, members: map[string]bool{}}
 	for _, name := range names {
 		relay, err := New(Config{
-			Store: r, Log: slog.New(slog.DiscardHandler), Node: name, Dir: t.TempDir(), Limit: limit, DiskFull: r.full.Load, DialAgent: r.dialAgent,
+			Store:     r,
+			Log:       slog.New(slog.DiscardHandler),
+			Node:      name,
+			Dir:       t.TempDir(),
+			Limit:     limit,
+			DiskFull:  r.full.Load,
+			DialAgent: r.dialAgent,
 			DialNode: func(_ context.Context, node string) (net.Conn, error) {
 				near, far := net.Pipe()
 				go func() {
@@ -122,8 +128,10 @@ func (r *rig) cast(node, id string) (string, error) {
 func TestRecordingIsEncryptedAsciicast(t *testing.T) {
 	r := newRig(t, 1<<20, "a")
 	conn := r.open("s")
-	r.Must(errors.Join(r.machine.Send(wire.FrameResize, []byte("100x30")), r.machine.Send(wire.FrameEvent, []byte("exec: rm x\r\x1b[Kls")),
-		r.machine.Send(wire.FrameOutput, []byte("caf\xc3")), r.machine.Send(wire.FrameOutput, []byte("\xa9 secret")), r.machine.Send(wire.FrameEnd, nil)))
+	r.Must(errors.Join(r.machine.Send(wire.FrameResize, []byte("100x30")),
+		r.machine.Send(wire.FrameEvent, []byte("exec: rm x\r\x1b[Kls")),
+		r.machine.Send(wire.FrameOutput, []byte("caf\xc3")), r.machine.Send(wire.FrameOutput, []byte("\xa9 secret")),
+		r.machine.Send(wire.FrameEnd, nil)))
 	r.expectEnd(conn, "s", "closed")
 	cast, err := r.cast("a", "s")
 	header, events, _ := strings.Cut(cast, "\n")
@@ -134,10 +142,12 @@ func TestRecordingIsEncryptedAsciicast(t *testing.T) {
 		got = append(got, fmt.Sprint(e[1], " ", e[2]))
 	}
 	const want = `r 100x30|m exec: rm x\r\x1b[Kls|o [exec: rm x\r\x1b[Kls]` + "\r\n|o caf|o é secret"
-	if err != nil || !strings.HasPrefix(header, `{"version": 2, "width": 100, "height": 30,`) || strings.Join(got, "|") != want {
+	if err != nil || !strings.HasPrefix(header, `{"version": 2, "width": 100, "height": 30,`) ||
+		strings.Join(got, "|") != want {
 		t.Errorf("%v: %s%q", err, header, got)
 	}
-	if stored, _ := os.ReadFile(r.nodes["a"].files.path(r.Org, "s")); bytes.Contains(stored, []byte("secret")) || int64(len(stored)) != r.row("s").Size {
+	if stored, _ := os.ReadFile(r.nodes["a"].files.path(r.Org, "s")); bytes.Contains(stored, []byte("secret")) ||
+		int64(len(stored)) != r.row("s").Size {
 		t.Errorf("stored: %q", stored)
 	}
 }
@@ -169,9 +179,15 @@ func TestSessionEnds(t *testing.T) {
 		"cannot check rights":       func(r *rig) { r.age.Store(int64(time.Hour)) },
 		"node stopped":              func(r *rig) { r.nodes["a"].stop() },
 		"64 MiB":                    flood,
-		"disk has no space":         func(r *rig) { r.full.Store(true); flood(r) },
-		"cannot be written":         func(r *rig) { _ = r.nodes["a"].open["s"].file.disk.Close(); flood(r) },
-		`ended it: \x1b[2J`:         func(r *rig) { _ = r.machine.Send(wire.FrameEnd, []byte("\x1b[2J"+strings.Repeat("é", 200))) },
+		"disk has no space": func(r *rig) {
+			r.full.Store(true)
+			flood(r)
+		},
+		"cannot be written": func(r *rig) {
+			_ = r.nodes["a"].open["s"].file.disk.Close()
+			flood(r)
+		},
+		`ended it: \x1b[2J`: func(r *rig) { _ = r.machine.Send(wire.FrameEnd, []byte("\x1b[2J"+strings.Repeat("é", 200))) },
 		"another machine": func(r *rig) {
 			r.Do(func(tx *state.Tx) error {
 				a, _ := state.Find[model.Agent](tx, model.AgentOfHost(r.host))
@@ -264,7 +280,10 @@ func TestCopyReplacesDamagedOrRemovedNode(t *testing.T) {
 	copyAll()
 	path := r.nodes["a"].files.path(r.Org, "s")
 	stored, _ := os.ReadFile(path)
-	for name, damaged := range map[string][]byte{"truncated": stored[:10], "changed": append(bytes.Clone(stored[:len(stored)-1]), ^stored[len(stored)-1])} {
+	for name, damaged := range map[string][]byte{
+		"truncated": stored[:10],
+		"changed":   append(bytes.Clone(stored[:len(stored)-1]), ^stored[len(stored)-1]),
+	} {
 		r.Must(os.WriteFile(path, damaged, 0o600))
 		for node := range r.nodes {
 			if cast, err := r.cast(node, "s"); strings.Count(cast, "evidence") != 1 {
@@ -286,7 +305,9 @@ func TestRestartedNodeClosesItsSessions(t *testing.T) {
 	r := newRig(t, 1<<20, "a")
 	r.open("s")
 	r.Must(r.machine.Send(wire.FrameOutput, []byte("before the crash")))
-	r.Must(poll.Wait(t.Context(), "output", time.Minute, func(context.Context) (bool, error) { return r.nodes["a"].files.size(r.Org, "s") > 0, nil }))
+	r.Must(poll.Wait(t.Context(), "output", time.Minute, func(context.Context) (bool, error) {
+		return r.nodes["a"].files.size(r.Org, "s") > 0, nil
+	}))
 	r.nodes["a"].closeAbandoned(t.Context())
 	if r.row("s").Closed {
 		t.Fatal("an open session was closed")
@@ -316,13 +337,14 @@ func FuzzFrames(f *testing.F) {
 		var stored, cast bytes.Buffer
 		c := caster{began: time.Now()}
 		sealer, _ := newRecords(row.Secret)
-		_, _ = io.Copy(io.Discard, wire.NewSessionConn(readerConn{from: bytes.NewReader(data)}, func(kind wire.FrameKind, payload []byte) error {
-			lines, err := c.lines(kind, payload)
-			if err == nil {
-				stored.Write(sealer.seal(lines))
-			}
-			return err
-		}))
+		_, _ = io.Copy(io.Discard,
+			wire.NewSessionConn(readerConn{from: bytes.NewReader(data)}, func(kind wire.FrameKind, payload []byte) error {
+				lines, err := c.lines(kind, payload)
+				if err == nil {
+					stored.Write(sealer.seal(lines))
+				}
+				return err
+			}))
 		if err := writeCast(&cast, &stored, row); err != nil {
 			t.Fatal(err)
 		}

@@ -17,8 +17,8 @@ import (
 
 const (
 	checkEvery = 500 * time.Millisecond // rights, the row and the agent
-	// A node without a leader would miss that a right was withdrawn. It holds input back once its state is older than holdAfter, so that an
-	// election ends no session, and ends sessions after giveUpAfter.
+	// A node without a leader would miss that a right was withdrawn. It holds input back once its state is older than
+	// holdAfter, so that an election ends no session, and ends sessions after giveUpAfter.
 	holdAfter   = 4 * time.Second
 	giveUpAfter = time.Minute
 	drainFor    = 2 * time.Second // how long the last output of the machine may take to arrive
@@ -110,8 +110,8 @@ func (s *session) run(stream net.Conn) {
 	s.relay.markClosed(context.Background(), s.row.ID, s.Reason())
 }
 
-// copyOutput passes SSH from the machine to the client. It continues after the client has left, so that a client cannot keep output from
-// the recording by not reading it.
+// copyOutput passes SSH from the machine to the client. It continues after the client has left, so that a client cannot
+// keep output from the recording by not reading it.
 func (s *session) copyOutput() {
 	buf := make([]byte, 64<<10)
 	for {

@@ -77,7 +77,8 @@ func (r *Relay) closeAbandoned(ctx context.Context) {
 	}
 }
 
-// copyMissing copies the recordings of the live node before this one, in the order of their names. failed has the times of failed attempts.
+// copyMissing copies the recordings of the live node before this one, in the order of their names. failed has the times
+// of failed attempts.
 func (r *Relay) copyMissing(ctx context.Context, failed map[string]time.Time) {
 	members := r.cfg.Members()
 	maps.DeleteFunc(members, func(_ string, alive bool) bool { return !alive })
@@ -104,8 +105,8 @@ func (r *Relay) copyMissing(ctx context.Context, failed map[string]time.Time) {
 	}
 }
 
-// expire deletes the files without a row. The leader also deletes old rows, and has recordings copied again that a removed node had. It
-// returns false if the state is not available.
+// expire deletes the files without a row. The leader also deletes old rows, and has recordings copied again that a
+// removed node had. It returns false if the state is not available.
 func (r *Relay) expire(ctx context.Context, now time.Time) bool {
 	reading, cancel := context.WithTimeout(ctx, commitTimeout)
 	defer cancel()

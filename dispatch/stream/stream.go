@@ -1,5 +1,5 @@
-// Package stream opens byte streams to agents, which accept no connections: it asks the agent over the bus to dial a node. See
-// DESIGN.md.
+// Package stream opens byte streams to agents, which accept no connections: it asks the agent over the bus to dial a
+// node. See DESIGN.md.
 package stream
 
 import (
@@ -65,14 +65,19 @@ type caller struct {
 // New returns a Switch whose streams end with ctx.
 func New(ctx context.Context, cfg Config) *Switch {
 	return &Switch{
-		cfg: cfg, life: ctx, places: limits.NewShares(cfg.Limits.Streams), forwards: limits.NewTurns(forwardsAtOnce, forwardsPerAddress, forwardsWaiting),
-		waiting: map[string]*caller{}, perAgent: map[string]int{},
+		cfg:      cfg,
+		life:     ctx,
+		places:   limits.NewShares(cfg.Limits.Streams),
+		forwards: limits.NewTurns(forwardsAtOnce, forwardsPerAddress, forwardsWaiting),
+		waiting:  map[string]*caller{},
+		perAgent: map[string]int{},
 	}
 }
 
-// Open returns a stream to an agent for the Purpose and Params of req. The caller must have checked the user's rights. ctx limits
-// only the opening; the stream lasts until it is closed or lost, or the agent is deleted. Errors: the agent's refusal; Conflict if
-// the agent is down or reaches no node; Unavailable at a limit or without a response in time.
+// Open returns a stream to an agent for the Purpose and Params of req. The caller must have checked the user's rights.
+// ctx limits only the opening; the stream lasts until it is closed or lost, or the agent is deleted. Errors: the
+// agent's refusal; Conflict if the agent is down or reaches no node; Unavailable at a limit or without a response in
+// time.
 func (s *Switch) Open(ctx context.Context, agent *model.Agent, req wire.StreamRequest) (conn *framed.Conn, err error) {
 	if req.Addresses, req.CA, err = s.cfg.Endpoints(); err != nil {
 		return nil, err
@@ -99,7 +104,8 @@ func (s *Switch) reserve(agent *model.Agent) (release func(), err error) {
 	s.mu.Lock()
 	defer s.mu.Unlock()
 	if s.perAgent[agent.ID] >= s.cfg.Limits.StreamsPerAgent {
-		return nil, busy("the agent of the host has %d streams, which is the limit: close some, or try again later", s.cfg.Limits.StreamsPerAgent)
+		return nil, busy("the agent of the host has %d streams, which is the limit: close some, or try again later",
+			s.cfg.Limits.StreamsPerAgent)
 	}
 	if !s.places.Take(1, agent.OrgID) {
 		return nil, busy("the organization has too many streams to agents: close some, or try again later")
@@ -200,8 +206,8 @@ func (s *Switch) supervise(conn *framed.Conn, agentID string) {
 
 var errStopping = errors.New("the node is stopping")
 
-// Accept reads the hello of an agent that has dialed this node, and passes the connection to its caller, on whichever node that
-// waits. It owns the connection unless it returns an error.
+// Accept reads the hello of an agent that has dialed this node, and passes the connection to its caller, on whichever
+// node that waits. It owns the connection unless it returns an error.
 func (s *Switch) Accept(ctx context.Context, conn net.Conn) error { return s.accept(ctx, conn, true) }
 
 // ServePeers accepts the streams that other nodes forward, until the listener fails or ctx ends.

@@ -72,7 +72,9 @@ func newSite(t *testing.T, l limits.Limits) *site {
 		peers := listen(t)
 		n := &node{site: s, name: name, agents: agents.Addr().String(), peers: peers.Addr().String()}
 		n.Switch = stream.New(t.Context(), stream.Config{
-			Node: n, Limits: l, Endpoints: func() ([]string, string, error) { return []string{n.agents}, id.Fingerprint(), nil },
+			Node:      n,
+			Limits:    l,
+			Endpoints: func() ([]string, string, error) { return []string{n.agents}, id.Fingerprint(), nil },
 			Ask: func(_ context.Context, _ string, q wire.Question) (wire.Answer, error) {
 				s.requests <- *q.Stream
 				return wire.Answer{}, nil
@@ -80,7 +82,8 @@ func newSite(t *testing.T, l limits.Limits) *site {
 		})
 		s.nodes[name] = n
 		go n.ServePeers(t.Context(), peers)
-		go hub.New(hub.Config{Stream: n.Accept}).Serve(t.Context(), agents, &tls.Config{Certificates: []tls.Certificate{*id.Certificate()}})
+		go hub.New(hub.Config{Stream: n.Accept}).Serve(t.Context(), agents,
+			&tls.Config{Certificates: []tls.Certificate{*id.Certificate()}})
 	}
 	return s
 }
@@ -194,7 +197,10 @@ func TestStreamPassesTheAgentsProxy(t *testing.T) {
 		}
 		from, _, _ := http.NewResponseController(w).Hijack()
 		io.WriteString(from, "HTTP/1.1 200 OK\r\n\r\n")
-		go func() { io.Copy(to, from); to.Close() }() // like many proxies, it knows no half-close
+		go func() {
+			io.Copy(to, from)
+			to.Close()
+		}() // like many proxies, it knows no half-close
 		io.Copy(from, to)
 		from.Close()
 	}))
@@ -214,7 +220,8 @@ func TestStreamsAreBoundedPerAgentAndOrganization(t *testing.T) {
 	b := s.agent("acme", "b")
 	refused := func(of *model.Agent, want string) {
 		t.Helper()
-		if _, err := s.nodes["n1"].Open(t.Context(), of, wire.StreamRequest{}); model.CodeOf(err) != model.Unavailable || !strings.Contains(err.Error(), want) {
+		if _, err := s.nodes["n1"].Open(t.Context(), of, wire.StreamRequest{}); model.CodeOf(err) != model.Unavailable ||
+			!strings.Contains(err.Error(), want) {
 			t.Errorf("one more stream: %v", err)
 		}
 	}
@@ -240,7 +247,10 @@ func TestStreamEndsWhenItsAgentIsDeleted(t *testing.T) {
 	call.Request.Addresses = []string{s.nodes["n2"].agents}
 	conn, err := agentstream.Dial(t.Context(), call)
 	if err == nil {
-		err = s.DB.Update(t.Context(), func(tx *state.Tx) error { state.Delete[model.Agent](tx, a.ID); return nil })
+		err = s.DB.Update(t.Context(), func(tx *state.Tx) error {
+			state.Delete[model.Agent](tx, a.ID)
+			return nil
+		})
 	}
 	if err != nil {
 		t.Fatal(err)
@@ -258,7 +268,9 @@ func TestSecretAndHelloExpire(t *testing.T) {
 		var hello wire.StreamHello
 		asked := 0
 		sw := stream.New(t.Context(), stream.Config{
-			Node: &node{name: "n1"}, Limits: limits.Default(), Endpoints: func() ([]string, string, error) { return nil, "", nil },
+			Node:      &node{name: "n1"},
+			Limits:    limits.Default(),
+			Endpoints: func() ([]string, string, error) { return nil, "", nil },
 			Ask: func(_ context.Context, _ string, q wire.Question) (wire.Answer, error) {
 				asked++
 				if asked == 1 {
@@ -269,7 +281,8 @@ func TestSecretAndHelloExpire(t *testing.T) {
 			},
 		})
 		start := time.Now()
-		if _, err := sw.Open(t.Context(), &model.Agent{ID: "a"}, wire.StreamRequest{}); err == nil || time.Since(start) != 30*time.Second || asked != 2 {
+		if _, err := sw.Open(t.Context(), &model.Agent{ID: "a"}, wire.StreamRequest{}); err == nil ||
+			time.Since(start) != 30*time.Second || asked != 2 {
 			t.Fatalf("after %s and %d requests: %v", time.Since(start), asked, err)
 		}
 		late, port := net.Pipe()

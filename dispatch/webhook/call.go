@@ -42,7 +42,9 @@ func (s *Sender) Check(w *model.Webhook) error {
 // response, and after 429, 502, 503 or 504, it tries again with the same id. It returns the result of the last
 // attempt and a record of each. The error is Conflict if there was no connection, and Unknown if the request
 // may have been sent; it contains no secrets.
-func (s *Sender) Run(ctx context.Context, w *model.Webhook, id string) (res model.WebhookResult, records []model.DeliveryRecord, err error) {
+func (s *Sender) Run(
+	ctx context.Context, w *model.Webhook, id string,
+) (res model.WebhookResult, records []model.DeliveryRecord, err error) {
 	paths, err := propertyPaths(w)
 	if err != nil {
 		return res, nil, err
@@ -71,8 +73,8 @@ func (s *Sender) Run(ctx context.Context, w *model.Webhook, id string) (res mode
 	}
 }
 
-// RunOnce is like Run, but makes one attempt. Its record has an error unless the answer was 2xx. Call it on a new Sender, since net/http may
-// repeat a request on a connection that it has used before.
+// RunOnce is like Run, but makes one attempt. Its record has an error unless the answer was 2xx. Call it on a new
+// Sender, since net/http may repeat a request on a connection that it has used before.
 func (s *Sender) RunOnce(ctx context.Context, w *model.Webhook, id string) model.DeliveryRecord {
 	rec, _, _ := s.attempt(ctx, w, id) // the record has the error
 	rec.ID = id
@@ -90,10 +92,13 @@ func retryable(status int, failed error) bool {
 	if failed != nil {
 		return !errors.As(failed, &forbidden)
 	}
-	return slices.Contains([]int{http.StatusTooManyRequests, http.StatusBadGateway, http.StatusServiceUnavailable, http.StatusGatewayTimeout}, status)
+	return slices.Contains([]int{http.StatusTooManyRequests, http.StatusBadGateway,
+		http.StatusServiceUnavailable, http.StatusGatewayTimeout}, status)
 }
 
-func (s *Sender) attempt(ctx context.Context, w *model.Webhook, id string) (rec model.DeliveryRecord, answer []byte, err error) {
+func (s *Sender) attempt(
+	ctx context.Context, w *model.Webhook, id string,
+) (rec model.DeliveryRecord, answer []byte, err error) {
 	rec.URL = targetURL(w, false)
 	start := time.Now()
 	rec.Status, answer, err = s.sendSigned(ctx, w, id)
@@ -105,7 +110,11 @@ func (s *Sender) attempt(ctx context.Context, w *model.Webhook, id string) (rec 
 		if errors.As(err, &forbidden) || isDialError(err) {
 			code = model.Conflict
 		}
-		return rec, nil, &model.Error{Code: code, Messages: []string{"no response from the webhook: " + rec.Error}, Err: redactedError{err}}
+		return rec, nil, &model.Error{
+			Code:     code,
+			Messages: []string{"no response from the webhook: " + rec.Error},
+			Err:      redactedError{err},
+		}
 	}
 	if rec.Status > 299 {
 		rec.Error = fmt.Sprintf("status %d", rec.Status)
@@ -229,7 +238,9 @@ func (q redactedError) Error() string { return redact(q.err) }
 func (q redactedError) Unwrap() error { return q.err }
 
 // newSignedRequest returns a request to a webhook with the headers of Standard Webhooks.
-func newSignedRequest(ctx context.Context, w *model.Webhook, id string, body []byte, now time.Time) (*http.Request, error) {
+func newSignedRequest(
+	ctx context.Context, w *model.Webhook, id string, body []byte, now time.Time,
+) (*http.Request, error) {
 	key, err := w.SigningKey()
 	if err != nil {
 		return nil, fmt.Errorf("signing secret: %w", err)

@@ -30,9 +30,17 @@ func TestRun(t *testing.T) {
 	w := hookAt(t, server.URL)
 	w.Method = "PUT"
 	w.Body = `{"deploy": true}`
-	w.Headers = []model.Pair{{Name: "Content-Type", Value: "application/vnd.x+json"}, {Name: "Webhook-Signature", Value: "forged"}}
+	w.Headers = []model.Pair{
+		{Name: "Content-Type", Value: "application/vnd.x+json"},
+		{Name: "Webhook-Signature", Value: "forged"},
+	}
 	w.Parameters = []model.Pair{{Name: "k", Value: "s3cret", Secret: true}}
-	w.Properties = []model.JSONProperty{{Name: "state", JSONPath: "$.job.state"}, {Name: "id", JSONPath: "$['job'].id"}, {Name: "steps", JSONPath: "$..n"}, {Name: "none", JSONPath: "$.no.such"}}
+	w.Properties = []model.JSONProperty{
+		{Name: "state", JSONPath: "$.job.state"},
+		{Name: "id", JSONPath: "$['job'].id"},
+		{Name: "steps", JSONPath: "$..n"},
+		{Name: "none", JSONPath: "$.no.such"},
+	}
 	res, records, err := s.Run(t.Context(), &w, "msg_r")
 	if err != nil {
 		t.Fatal(err)
@@ -43,11 +51,14 @@ func TestRun(t *testing.T) {
 		t.Errorf("result %s, want %s", text, want)
 	}
 	key, _ := w.SigningKey()
-	if got.Method != "PUT" || body != w.Body || got.URL.Query().Get("k") != "s3cret" || got.Header.Get("Content-Type") != "application/vnd.x+json" ||
-		got.Header.Get("webhook-id") != "msg_r" || got.Header.Get("webhook-signature") != Sign(key, "msg_r", got.Header.Get("webhook-timestamp"), []byte(w.Body)) {
+	if got.Method != "PUT" || body != w.Body || got.URL.Query().Get("k") != "s3cret" ||
+		got.Header.Get("Content-Type") != "application/vnd.x+json" ||
+		got.Header.Get("webhook-id") != "msg_r" ||
+		got.Header.Get("webhook-signature") != Sign(key, "msg_r", got.Header.Get("webhook-timestamp"), []byte(w.Body)) {
 		t.Errorf("sent %s %s %v %q", got.Method, got.URL, got.Header, body)
 	}
-	if len(records) != 1 || records[0].Status != 418 || records[0].Error == "" || strings.Contains(records[0].URL, "s3cret") || records[0].Kind != model.DeliveryRun {
+	if len(records) != 1 || records[0].Status != 418 || records[0].Error == "" ||
+		strings.Contains(records[0].URL, "s3cret") || records[0].Kind != model.DeliveryRun {
 		t.Errorf("records %+v", records)
 	}
 	w.Method = "GET"
@@ -71,7 +82,8 @@ func TestRunRetries(t *testing.T) {
 	defer s.Close()
 	w := hookAt(t, server.URL)
 	res, records, err := s.Run(t.Context(), &w, "msg_again")
-	if err != nil || res.ReturnCode != 200 || len(records) != 2 || records[0].Next == "" || records[1].Attempt != 2 || len(ids) != 1 {
+	if err != nil || res.ReturnCode != 200 || len(records) != 2 || records[0].Next == "" ||
+		records[1].Attempt != 2 || len(ids) != 1 {
 		t.Errorf("%+v %+v %v, ids %v", res, records, err, ids)
 	}
 	server.Close()
@@ -79,14 +91,17 @@ func TestRunRetries(t *testing.T) {
 	if _, records, err = s.Run(t.Context(), &w, "msg_gone"); model.CodeOf(err) != model.Conflict || len(records) != 3 {
 		t.Errorf("a stopped server: %v, %d attempts", err, len(records))
 	}
-	if _, records, err = NewSender(nil).Run(t.Context(), &w, "msg_in"); model.CodeOf(err) != model.Conflict || len(records) != 1 || !strings.Contains(err.Error(), "webhook-allow") {
+	_, records, err = NewSender(nil).Run(t.Context(), &w, "msg_in")
+	if model.CodeOf(err) != model.Conflict || len(records) != 1 || !strings.Contains(err.Error(), "webhook-allow") {
 		t.Errorf("a private address: %v, %d attempts", err, len(records))
 	}
 }
 
 func TestInvalidPathsAreRefused(t *testing.T) {
 	t.Parallel()
-	for _, text := range []string{"", "$..a..b", "$[?(@.a == 1)]", "$['a','b']['c','d']", "$." + strings.Repeat("a", 300), "$[", "$.a[?@..x]"} {
+	for _, text := range []string{
+		"", "$..a..b", "$[?(@.a == 1)]", "$['a','b']['c','d']", "$." + strings.Repeat("a", 300), "$[", "$.a[?@..x]",
+	} {
 		w := model.Webhook{Properties: []model.JSONProperty{{Name: "p", JSONPath: text}}}
 		if err := NewSender(nil).Check(&w); model.CodeOf(err) != model.Invalid {
 			t.Errorf("%q: %v", text, err)

@@ -19,7 +19,8 @@ import (
 	"github.com/muster-hq/muster/internal/poll"
 )
 
-// hanging creates organizations with webhooks whose receiver never answers. It returns their ids, and how many requests hang.
+// hanging creates organizations with webhooks whose receiver never answers. It returns their ids, and how many requests
+// hang.
 func (r *rig) hanging(organizations, hooks int) (ids []string, open *atomic.Int32) {
 	r.t.Helper()
 	open = new(atomic.Int32)
@@ -68,7 +69,8 @@ func TestHangingReceiversDoNotBlockOtherOrganizations(t *testing.T) {
 	deliverBesideHangingReceivers(t)
 }
 
-// deliverBesideHangingReceivers lets the receivers of an organization hang, and returns how long another one's event takes.
+// deliverBesideHangingReceivers lets the receivers of an organization hang, and returns how long another one's event
+// takes.
 func deliverBesideHangingReceivers(t *testing.T) time.Duration {
 	r := newRig(t)
 	stop := r.lead()
@@ -89,7 +91,8 @@ func deliverBesideHangingReceivers(t *testing.T) time.Duration {
 	return elapsed
 }
 
-// TestNewEventsGoBeforeRetries checks the order within an organization, and that a webhook which fails does not delay one that works.
+// TestNewEventsGoBeforeRetries checks the order within an organization, and that a webhook which fails does not delay
+// one that works.
 func TestNewEventsGoBeforeRetries(t *testing.T) {
 	t.Parallel()
 	r := newRig(t)
@@ -135,7 +138,9 @@ func TestOrganizationsTakeTurns(t *testing.T) {
 	d := New(Config{})
 	d.perTarget["a"] = 1
 	got := ""
-	for _, m := range d.inTurns([]notify.Message{message("a", "1"), message("a", "2"), message("a", "3"), message("b", "4"), message("b", "5")}) {
+	for _, m := range d.inTurns([]notify.Message{
+		message("a", "1"), message("a", "2"), message("a", "3"), message("b", "4"), message("b", "5"),
+	}) {
 		got += m.ID
 	}
 	if got != "41523" {
@@ -143,7 +148,8 @@ func TestOrganizationsTakeTurns(t *testing.T) {
 	}
 }
 
-// TestWaitingDeliveriesAreBounded checks that the webhooks of an organization share its limit, and that the number of webhooks is limited.
+// TestWaitingDeliveriesAreBounded checks that the webhooks of an organization share its limit, and that the number of
+// webhooks is limited.
 func TestWaitingDeliveriesAreBounded(t *testing.T) {
 	t.Parallel()
 	r := newRig(t)

@@ -49,8 +49,8 @@ If you want them, give this code to the person who manages its notification chan
 Otherwise do nothing: you will get no notices.
 `
 
-// mail sends the notices to the addresses that have agreed, and asks the others. The record's error is for the organization, and omits
-// what concerns only the site.
+// mail sends the notices to the addresses that have agreed, and asks the others. The record's error is for the
+// organization, and omits what concerns only the site.
 func (d *Duty) mail(ctx context.Context, n *notify.Message, to model.ChannelTarget, rec *model.DeliveryRecord) {
 	if d.cfg.Mail == nil {
 		rec.Error = "this site has no mail server: ask its administrators to configure one (smtp)"
@@ -69,7 +69,9 @@ func (d *Duty) mail(ctx context.Context, n *notify.Message, to model.ChannelTarg
 		}
 		return
 	}
-	missing := fmt.Sprintf(`%d of %d address(es) have not agreed: add the code that each gets by mail to "codes" in the channel's value`, len(to.Mail)-len(m.Agreed), len(to.Mail))
+	missing := fmt.Sprintf(
+		`%d of %d address(es) have not agreed: add the code that each gets by mail to "codes" in the channel's value`,
+		len(to.Mail)-len(m.Agreed), len(to.Mail))
 	unsent, err := d.sendMailing(ctx, n, m)
 	switch refused, ok := errors.AsType[*textproto.Error](err); {
 	case ok:
@@ -88,12 +90,15 @@ func (d *Duty) mail(ctx context.Context, n *notify.Message, to model.ChannelTarg
 	}
 }
 
-// sendMailing sends mails until the mail server fails, and returns those that it has neither accepted nor refused. It ignores the refusal of
-// a request for consent, unless nobody has agreed.
-func (d *Duty) sendMailing(ctx context.Context, n *notify.Message, m notify.Mailing) (unsent notify.Mailing, err error) {
+// sendMailing sends mails until the mail server fails, and returns those that it has neither accepted nor refused. It
+// ignores the refusal of a request for consent, unless nobody has agreed.
+func (d *Duty) sendMailing(
+	ctx context.Context, n *notify.Message, m notify.Mailing,
+) (unsent notify.Mailing, err error) {
 	isRefusal := func(err error) bool { return errors.As(err, new(*textproto.Error)) }
 	for ; len(m.Ask) > 0; m.Ask = m.Ask[1:] {
-		failed := d.cfg.Mail.SendAll(ctx, "", []string{m.Ask[0].Address}, "Do you want notices from Muster?", fmt.Sprintf(consentText, n.Organization, m.Ask[0].Code))
+		failed := d.cfg.Mail.SendAll(ctx, "", []string{m.Ask[0].Address}, "Do you want notices from Muster?",
+			fmt.Sprintf(consentText, n.Organization, m.Ask[0].Code))
 		if failed != nil && !isRefusal(failed) {
 			return m, failed
 		}
@@ -106,16 +111,18 @@ func (d *Duty) sendMailing(ctx context.Context, n *notify.Message, m notify.Mail
 	if len(n.Deliveries) > 1 {
 		subject = fmt.Sprintf("%s: %d notices", n.Organization, len(n.Deliveries))
 	}
-	if err = d.cfg.Mail.SendAll(ctx, n.ID, m.Agreed, subject, noticeText(n)+"\n-- \nid "+n.ID+"\n"); err != nil && !isRefusal(err) {
+	err = d.cfg.Mail.SendAll(ctx, n.ID, m.Agreed, subject, noticeText(n)+"\n-- \nid "+n.ID+"\n")
+	if err != nil && !isRefusal(err) {
 		return m, err
 	}
 	return notify.Mailing{}, err
 }
 
-// chatText escapes text for Slack, Mattermost, Rocket.Chat and Google Chat, so that it mentions nobody and hides no link behind a label. They
-// have no common escape for "@" and "](", so a space of zero width breaks these up.
+// chatText escapes text for Slack, Mattermost, Rocket.Chat and Google Chat, so that it mentions nobody and hides no
+// link behind a label. They have no common escape for "@" and "](", so a space of zero width breaks these up.
 func chatText(text string) string {
-	return strings.NewReplacer("&", "&amp;", "<", "&lt;", ">", "&gt;", "@", "@\u200b", "](", "]\u200b(", "![", "!\u200b[").Replace(text)
+	return strings.NewReplacer("&", "&amp;", "<", "&lt;", ">", "&gt;", "@", "@\u200b", "](",
+		"]\u200b(", "![", "!\u200b[").Replace(text)
 }
 
 // noticeText returns one line for each notice.

@@ -124,7 +124,8 @@ func TestAddressGetsNoTextOfTheSenderUntilItHasAgreed(t *testing.T) {
 	m := &fakeMailer{}
 	r.startDuty(m)
 	for _, name := range []string{"buy pills", "buy more"} {
-		if failure := r.tested(name, `{"to": ["a@example.org", "A@example.org"], "codes": ["GUESSED"]}`); !strings.Contains(failure, "have not agreed") {
+		if failure := r.tested(name,
+			`{"to": ["a@example.org", "A@example.org"], "codes": ["GUESSED"]}`); !strings.Contains(failure, "have not agreed") {
 			t.Errorf("%s: %q", name, failure)
 		}
 	}
@@ -162,16 +163,20 @@ func TestMailOfAnOrganizationHasADailyQuota(t *testing.T) {
 func TestChatMessageMentionsNobodyAndHidesNoLink(t *testing.T) {
 	t.Parallel()
 	var got noticeBody
-	server := httptest.NewServer(http.HandlerFunc(func(_ http.ResponseWriter, req *http.Request) { _ = json.NewDecoder(req.Body).Decode(&got) }))
+	server := httptest.NewServer(http.HandlerFunc(func(_ http.ResponseWriter, req *http.Request) {
+		_ = json.NewDecoder(req.Body).Decode(&got)
+	}))
 	defer server.Close()
 	to, _ := (&model.NotificationChannel{Value: `{"webHookUrl": "` + server.URL + `"}`}).Target()
 	const line = "<!channel> @here <https://evil.example|log in> ![a](https://evil.example) &lt;"
 	sender := NewSender(local())
 	defer sender.Close()
-	if _, err := sender.post(t.Context(), to, &notify.Message{Deliveries: []model.Delivery{{Object: "<@U1>", Text: line}}}); err != nil {
+	if _, err := sender.post(t.Context(), to,
+		&notify.Message{Deliveries: []model.Delivery{{Object: "<@U1>", Text: line}}}); err != nil {
 		t.Fatal(err)
 	}
-	if regexp.MustCompile(`[<>]|@\w|\]\(|!\[`).MatchString(got.Text) || !strings.Contains(got.Text, "&amp;lt;") || got.Notices[0].Message != line {
+	if regexp.MustCompile(`[<>]|@\w|\]\(|!\[`).MatchString(got.Text) ||
+		!strings.Contains(got.Text, "&amp;lt;") || got.Notices[0].Message != line {
 		t.Errorf("the chat gets %+v", got)
 	}
 }
@@ -182,8 +187,13 @@ func (r *rig) jobsFail(count int) {
 	name := func(i int) string { return "j" + strconv.Itoa(i) }
 	r.do(func(tx *state.Tx) error {
 		for i := range count {
-			_, err := jobs.Create(tx, r.org, model.Job{Name: name(i), Cron: "* * * * *", Enabled: json.RawMessage("true"), Action: "STOP_HOST",
-				Input: "organizations/acme/environments/none/hosts/none"}, model.JobActor{Name: "ann"})
+			_, err := jobs.Create(tx, r.org, model.Job{
+				Name:    name(i),
+				Cron:    "* * * * *",
+				Enabled: json.RawMessage("true"),
+				Action:  "STOP_HOST",
+				Input:   "organizations/acme/environments/none/hosts/none",
+			}, model.JobActor{Name: "ann"})
 			if err != nil {
 				return err
 			}
@@ -236,9 +246,13 @@ func TestChannelsGetTheirNotices(t *testing.T) {
 	r.channel("invalid", `{"color": "red"}`, model.NoticeError)
 	r.jobsFail(3)
 	r.advanceClock(time.Minute)
-	poll.Until(r.t, "a first attempt", func() bool { w, h := r.channelHealth("ops"); return len(m.all()) == 1 && w == 3 && h != nil })
+	poll.Until(r.t, "a first attempt", func() bool {
+		w, h := r.channelHealth("ops")
+		return len(m.all()) == 1 && w == 3 && h != nil
+	})
 	first := m.all()[0]
-	if first.to != "ops@example.org night@example.org" || strings.Count(first.text, "no such host") != 3 || !strings.Contains(first.text, first.id) {
+	if first.to != "ops@example.org night@example.org" || strings.Count(first.text, "no such host") != 3 ||
+		!strings.Contains(first.text, first.id) {
 		t.Errorf("the mail: %+v", first)
 	}
 	if _, h := r.channelHealth("ops"); strings.Contains(h.Error, "10.9.8.7") || !strings.Contains(h.Error, "mail server") {
@@ -246,11 +260,15 @@ func TestChannelsGetTheirNotices(t *testing.T) {
 	}
 	m.failWith(nil)
 	r.advanceClock(time.Minute)
-	poll.Until(r.t, "a second attempt", func() bool { w, h := r.channelHealth("ops"); return len(m.all()) == 2 && w == 0 && h == nil })
+	poll.Until(r.t, "a second attempt", func() bool {
+		w, h := r.channelHealth("ops")
+		return len(m.all()) == 2 && w == 0 && h == nil
+	})
 	if again := m.all()[1]; again != first {
 		t.Errorf("second mail: %+v, first: %+v", again, first)
 	}
-	if _, h := r.channelHealth("invalid"); h == nil || !strings.Contains(h.Error, "webHookUrl") || strings.Contains(h.Error, "red") {
+	if _, h := r.channelHealth("invalid"); h == nil || !strings.Contains(h.Error, "webHookUrl") ||
+		strings.Contains(h.Error, "red") {
 		t.Errorf("a channel without a valid target shows %+v", h)
 	}
 	if w, h := r.channelHealth("other"); w != 0 || h != nil {
@@ -276,7 +294,10 @@ func TestChannelTest(t *testing.T) {
 	r.startDuty(nil)
 	try := func() { r.do(func(tx *state.Tx) error { return notify.TestChannel(tx, r.org, "chat") }) }
 	try()
-	poll.Until(r.t, "a failed test", func() bool { _, h := r.channelHealth("chat"); return h != nil })
+	poll.Until(r.t, "a failed test", func() bool {
+		_, h := r.channelHealth("chat")
+		return h != nil
+	})
 	for range 6 {
 		r.advanceClock(25 * time.Hour)
 		poll.Until(r.t, "another attempt", func() bool {
@@ -294,16 +315,23 @@ func TestChannelTest(t *testing.T) {
 		t.Fatalf("after six days: %+v", h)
 	}
 	r.jobsFail(1)
-	poll.Until(r.t, "no pending notices for a disabled channel", func() bool { w, _ := r.channelHealth("chat"); return w == 0 })
+	poll.Until(r.t, "no pending notices for a disabled channel", func() bool {
+		w, _ := r.channelHealth("chat")
+		return w == 0
+	})
 	mu.Lock()
 	status = http.StatusOK
 	mu.Unlock()
 	r.advanceClock(time.Minute)
 	try()
-	poll.Until(r.t, "a successful test", func() bool { w, h := r.channelHealth("chat"); return w == 0 && h == nil })
+	poll.Until(r.t, "a successful test", func() bool {
+		w, h := r.channelHealth("chat")
+		return w == 0 && h == nil
+	})
 	mu.Lock()
 	defer mu.Unlock()
-	if got.Organization != "acme" || len(got.Notices) != 1 || got.Notices[0].ActionType != model.NoticeTest || !strings.Contains(got.Text, "test") {
+	if got.Organization != "acme" || len(got.Notices) != 1 || got.Notices[0].ActionType != model.NoticeTest ||
+		!strings.Contains(got.Text, "test") {
 		t.Errorf("sent %+v", got)
 	}
 }
@@ -313,7 +341,8 @@ func TestChannelTarget(t *testing.T) {
 	for value, want := range map[string]string{
 		`{"to": "a@b.example"}`: "mail to 1 address(es)", `{"to": ["a@b.example", "c@d.example"]}`: "mail to 2 address(es)",
 		`{"webHookUrl": "https://chat.example/in/x?y=z"}`: "https://chat.example",
-		`{"to": []}`: "", `{"to": 5}`: "", `{"to": "A <a@b.example>"}`: "", `{"to": "a@b.example\r\nBcc: x@y"}`: "", `{"webHookUrl": "value"}`: "",
+		`{"to": []}`: "", `{"to": 5}`: "", `{"to": "A <a@b.example>"}`: "",
+		`{"to": "a@b.example\r\nBcc: x@y"}`: "", `{"webHookUrl": "value"}`: "",
 		`{"webHookUrl": "ftp://x/y"}`: "", `{"webHookUrl": "https://u:p@x/y"}`: "", `[]`: "", ``: "", `{}`: "",
 	} {
 		n := model.NotificationChannel{Name: "n", Value: value}

@@ -48,8 +48,14 @@ func NewSender(allow []netip.Prefix) *Sender {
 		Timeout:       sendTimeout,
 		CheckRedirect: func(*http.Request, []*http.Request) error { return http.ErrUseLastResponse },
 		Transport: &http.Transport{
-			DialContext: s.dialer.DialContext, TLSHandshakeTimeout: dialTimeout, ResponseHeaderTimeout: sendTimeout, MaxResponseHeaderBytes: maxHeader,
-			MaxIdleConns: 64, MaxIdleConnsPerHost: 2, IdleConnTimeout: 30 * time.Second, DisableCompression: true,
+			DialContext:            s.dialer.DialContext,
+			TLSHandshakeTimeout:    dialTimeout,
+			ResponseHeaderTimeout:  sendTimeout,
+			MaxResponseHeaderBytes: maxHeader,
+			MaxIdleConns:           64,
+			MaxIdleConnsPerHost:    2,
+			IdleConnTimeout:        30 * time.Second,
+			DisableCompression:     true,
 		},
 	}
 	return s
@@ -77,8 +83,18 @@ type messageData struct {
 // newDeliveryRequest returns the request for the delivery of an event.
 func newDeliveryRequest(ctx context.Context, m *notify.Message, now time.Time) (*http.Request, error) {
 	d := &m.Deliveries[0]
-	body, err := json.Marshal(message{Type: d.Kind, Timestamp: d.Time.UTC().Format(time.RFC3339Nano),
-		Data: messageData{Cursor: d.Cursor, Organization: m.Organization, Object: d.Object, Actor: d.Actor, Path: d.Path, EventNote: d.Note}})
+	body, err := json.Marshal(message{
+		Type:      d.Kind,
+		Timestamp: d.Time.UTC().Format(time.RFC3339Nano),
+		Data: messageData{
+			Cursor:       d.Cursor,
+			Organization: m.Organization,
+			Object:       d.Object,
+			Actor:        d.Actor,
+			Path:         d.Path,
+			EventNote:    d.Note,
+		},
+	})
 	if err != nil {
 		return nil, fmt.Errorf("encode the message: %w", err)
 	}

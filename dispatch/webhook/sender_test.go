@@ -34,8 +34,17 @@ func hookAt(t *testing.T, address string) model.Webhook {
 	if err != nil {
 		t.Fatal(err)
 	}
-	return model.Webhook{Name: "h", Method: "POST", Protocol: strings.ToUpper(u.Scheme), ServerName: u.Hostname(), Port: &port, Path: "/in",
-		AuthenticationMethod: "NO_AUTH", Events: []string{"*"}, SigningSecret: testSecret}
+	return model.Webhook{
+		Name:                 "h",
+		Method:               "POST",
+		Protocol:             strings.ToUpper(u.Scheme),
+		ServerName:           u.Hostname(),
+		Port:                 &port,
+		Path:                 "/in",
+		AuthenticationMethod: "NO_AUTH",
+		Events:               []string{"*"},
+		SigningSecret:        testSecret,
+	}
 }
 
 func local() []netip.Prefix { return []netip.Prefix{netip.MustParsePrefix("127.0.0.0/8")} }
@@ -58,12 +67,18 @@ func TestAddresses(t *testing.T) {
 	t.Parallel()
 	s := NewSender([]netip.Prefix{netip.MustParsePrefix("10.1.0.0/16"), netip.MustParsePrefix("fd00:1::/32")})
 	for text, want := range map[string]bool{
-		"93.184.216.34": true, "2606:2800:220:1::1": true, "10.1.2.3": true, "::ffff:10.1.2.3": true, "fd00:1::5": true, "64:ff9b::5db8:d822": true,
-		"10.2.0.1": false, "127.0.0.1": false, "::1": false, "::ffff:127.0.0.1": false, "::ffff:169.254.169.254": false, "169.254.169.254": false,
-		"192.168.1.1": false, "172.16.0.1": false, "100.64.0.1": false, "0.0.0.0": false, "0.1.2.3": false, "::": false, "::7f00:1": false,
-		"64:ff9b::7f00:1": false, "64:ff9b::a9fe:a9fe": false, "64:ff9b:1::1": false, "2002:7f00:1::": false, "2002:a00:1::": false, "2001::1": false,
-		"fe80::1": false, "fe80::1%eth0": false, "2606:2800:220:1::1%1": false, "fd00:2::1": false, "fec0::1": false, "224.0.0.1": false, "ff02::1": false,
-		"255.255.255.255": false, "240.0.0.1": false, "198.18.0.1": false, "192.0.2.1": false, "2001:db8::1": false, "192.0.0.170": false,
+		"93.184.216.34": true, "2606:2800:220:1::1": true, "10.1.2.3": true, "::ffff:10.1.2.3": true,
+		"fd00:1::5": true, "64:ff9b::5db8:d822": true,
+		"10.2.0.1": false, "127.0.0.1": false, "::1": false, "::ffff:127.0.0.1": false,
+		"::ffff:169.254.169.254": false, "169.254.169.254": false,
+		"192.168.1.1": false, "172.16.0.1": false, "100.64.0.1": false, "0.0.0.0": false,
+		"0.1.2.3": false, "::": false, "::7f00:1": false,
+		"64:ff9b::7f00:1": false, "64:ff9b::a9fe:a9fe": false, "64:ff9b:1::1": false, "2002:7f00:1::": false,
+		"2002:a00:1::": false, "2001::1": false,
+		"fe80::1": false, "fe80::1%eth0": false, "2606:2800:220:1::1%1": false, "fd00:2::1": false,
+		"fec0::1": false, "224.0.0.1": false, "ff02::1": false,
+		"255.255.255.255": false, "240.0.0.1": false, "198.18.0.1": false, "192.0.2.1": false,
+		"2001:db8::1": false, "192.0.0.170": false,
 	} {
 		if got := s.dialer.Allowed(netip.MustParseAddr(text)); got != want {
 			t.Errorf("%s is allowed: %t, want %t", text, got, want)
@@ -79,7 +94,10 @@ func TestConnectsOnlyToCheckedAddresses(t *testing.T) {
 	asked := 0
 	dialed := ""
 	var answer []netip.Addr
-	s.dialer.Resolve = func(context.Context, string) ([]netip.Addr, error) { asked++; return answer, nil }
+	s.dialer.Resolve = func(context.Context, string) ([]netip.Addr, error) {
+		asked++
+		return answer, nil
+	}
 	s.dialer.Dial = func(_ context.Context, _, address string) (net.Conn, error) {
 		dialed = address
 		return nil, errors.New("no")
@@ -137,7 +155,12 @@ func TestAttempts(t *testing.T) {
 	s := NewSender(local())
 	defer s.Close()
 	hook := hookAt(t, server.URL)
-	d := notify.Message{ID: "msg_1", Deliveries: []model.Delivery{{ID: "msg_1", Kind: "host.created", Object: "X", Time: time.Unix(1, 0)}}, Organization: "acme", Webhook: &hook}
+	d := notify.Message{
+		ID:           "msg_1",
+		Deliveries:   []model.Delivery{{ID: "msg_1", Kind: "host.created", Object: "X", Time: time.Unix(1, 0)}},
+		Organization: "acme",
+		Webhook:      &hook,
+	}
 	d.Webhook.Parameters = []model.Pair{{Name: "k", Value: "s3cret", Secret: true}}
 	d.Webhook.Headers = []model.Pair{{Name: "X-Mine", Value: "yes"}, {Name: "webhook-id", Value: "forged"}}
 	d.Webhook.AuthenticationMethod = "BASIC_AUTH"
@@ -149,11 +172,13 @@ func TestAttempts(t *testing.T) {
 	}{"/in": {204, ""}, "/moved": {302, "redirects"}, "/long": {200, ""}, "/bad": {500, "500"}} {
 		d.Webhook.Path = path
 		rec := s.Send(t.Context(), &d, time.Unix(1_700_000_000, 0))
-		if rec.Status != want.status || (rec.Error == "") != (want.says == "") || !strings.Contains(rec.Error, want.says) || strings.Contains(rec.URL+rec.Error, "s3cret") {
+		if rec.Status != want.status || (rec.Error == "") != (want.says == "") || !strings.Contains(rec.Error, want.says) ||
+			strings.Contains(rec.URL+rec.Error, "s3cret") {
 			t.Errorf("%s: %+v", path, rec)
 		}
 		user, token, _ := got.BasicAuth()
-		if got.Header.Get("webhook-id") != "msg_1" || got.Header.Get("webhook-timestamp") != "1700000000" || !strings.HasPrefix(got.Header.Get("webhook-signature"), "v1,") ||
+		if got.Header.Get("webhook-id") != "msg_1" || got.Header.Get("webhook-timestamp") != "1700000000" ||
+			!strings.HasPrefix(got.Header.Get("webhook-signature"), "v1,") ||
 			got.Header.Get("X-Mine") != "yes" || user != "u" || token != "t0ken" || got.URL.Query().Get("k") != "s3cret" {
 			t.Errorf("%s: %v %s", path, got.Header, got.URL)
 		}

@@ -70,7 +70,13 @@ func New(cfg Config) *Duty {
 	if cfg.Limits == (limits.Limits{}) {
 		cfg.Limits = limits.Default()
 	}
-	return &Duty{cfg: cfg, inFlight: map[string]bool{}, perTarget: map[string]int{}, lastSent: map[string]time.Time{}, finished: make(chan struct{}, 1)}
+	return &Duty{
+		cfg:       cfg,
+		inFlight:  map[string]bool{},
+		perTarget: map[string]int{},
+		lastSent:  map[string]time.Time{},
+		finished:  make(chan struct{}, 1),
+	}
 }
 
 // Run sends events and notices until ctx ends. It returns errors of the store.
@@ -137,7 +143,10 @@ func (d *Duty) sendDue(ctx context.Context) (pause time.Duration, ws *state.Watc
 	due, orphaned, next := notify.DueMessages(view.Watched(ws))
 	if len(orphaned) > 0 {
 		orphaned = orphaned[:min(len(orphaned), 500)]
-		if err := d.cfg.Store.Update(ctx, func(tx *state.Tx) error { notify.DeleteDeliveries(tx, orphaned); return nil }); err != nil {
+		if err := d.cfg.Store.Update(ctx, func(tx *state.Tx) error {
+			notify.DeleteDeliveries(tx, orphaned)
+			return nil
+		}); err != nil {
 			return 0, nil, fmt.Errorf("delete orphaned deliveries: %w", err)
 		}
 		next = batchDelay
@@ -154,7 +163,8 @@ func (d *Duty) sendDue(ctx context.Context) (pause time.Duration, ws *state.Watc
 	return min(next, maxPause), ws, nil
 }
 
-// inTurns returns the messages that are not in flight. Organizations take turns, beginning with those that have the fewest in flight.
+// inTurns returns the messages that are not in flight. Organizations take turns, beginning with those that have the
+// fewest in flight.
 func (d *Duty) inTurns(due []notify.Message) []notify.Message {
 	d.mu.Lock()
 	defer d.mu.Unlock()
@@ -171,7 +181,8 @@ func (d *Duty) start(ctx context.Context, m *notify.Message, now time.Time) (wai
 	if m.Channel != nil {
 		most = 1
 	}
-	if len(d.inFlight) >= d.cfg.Limits.Deliveries || d.perTarget[m.OrgID()] >= d.cfg.Limits.DeliveriesAtOnce || d.perTarget[m.HookID] >= most {
+	if len(d.inFlight) >= d.cfg.Limits.Deliveries || d.perTarget[m.OrgID()] >= d.cfg.Limits.DeliveriesAtOnce ||
+		d.perTarget[m.HookID] >= most {
 		return 0 // sendDue runs again when a message is finished
 	}
 	if m.Channel != nil {

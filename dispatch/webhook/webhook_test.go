@@ -45,7 +45,11 @@ type receivedRequest struct {
 func newRig(t *testing.T) *rig {
 	r := &rig{t: t, now: time.Now(), status: http.StatusNoContent}
 	r.db = statetest.New(t, orchestrate.Tables()...)
-	r.db.SetClock(func() time.Time { r.mu.Lock(); defer r.mu.Unlock(); return r.now })
+	r.db.SetClock(func() time.Time {
+		r.mu.Lock()
+		defer r.mu.Unlock()
+		return r.now
+	})
 	r.server = httptest.NewServer(http.HandlerFunc(r.serve))
 	t.Cleanup(r.server.Close)
 	r.do(func(tx *state.Tx) error {
@@ -62,7 +66,12 @@ func (r *rig) serve(w http.ResponseWriter, req *http.Request) {
 	key, _ := (&model.Webhook{SigningSecret: testSecret}).SigningKey()
 	id := req.Header.Get("webhook-id")
 	r.mu.Lock()
-	r.got = append(r.got, receivedRequest{id, m.Type, req.Header.Get("webhook-signature") == Sign(key, id, req.Header.Get("webhook-timestamp"), body), m.Data.EventNote})
+	r.got = append(r.got, receivedRequest{
+		id,
+		m.Type,
+		req.Header.Get("webhook-signature") == Sign(key, id, req.Header.Get("webhook-timestamp"), body),
+		m.Data.EventNote,
+	})
 	status := r.status
 	hold := r.hold
 	r.mu.Unlock()
@@ -134,12 +143,18 @@ func (r *rig) waiting() []*model.Delivery {
 // waitForMark waits until the duty has written its first mark. Events from then on are sent.
 func (r *rig) waitForMark() {
 	r.t.Helper()
-	poll.Until(r.t, "the mark", func() bool { _, ok := state.Get[model.EventMark](r.db.Local(), model.EventMarkKey); return ok })
+	poll.Until(r.t, "the mark", func() bool {
+		_, ok := state.Get[model.EventMark](r.db.Local(), model.EventMarkKey)
+		return ok
+	})
 }
 
 func (r *rig) logLines(log string) string {
 	var all []string
-	state.ReadLog(r.db.Local(), log, state.LogRange{}, func(l state.LogRecord) bool { all = append(all, string(l.Data)); return true })
+	state.ReadLog(r.db.Local(), log, state.LogRange{}, func(l state.LogRecord) bool {
+		all = append(all, string(l.Data))
+		return true
+	})
 	return strings.Join(all, "\n")
 }
 
@@ -196,10 +211,18 @@ func TestEventOfDriftHasItsSentenceAfterTheRepair(t *testing.T) {
 		drift.HostID = h.ID
 		return state.Put(tx, drift)
 	})
-	r.do(func(tx *state.Tx) error { state.Delete[model.ComplianceRow](tx, drift.Key()); return nil })
+	r.do(func(tx *state.Tx) error {
+		state.Delete[model.ComplianceRow](tx, drift.Key())
+		return nil
+	})
 	defer r.lead()()
 	poll.Until(r.t, "a request", func() bool { return len(r.arrivals()) > 0 })
-	if got := r.arrivals()[0].note; got != (model.EventNote{Environment: "Dev", Host: "web1", Sync: drift.Sync, Message: drift.Message}) {
+	if got := r.arrivals()[0].note; got != (model.EventNote{
+		Environment: "Dev",
+		Host:        "web1",
+		Sync:        drift.Sync,
+		Message:     drift.Message,
+	}) {
 		t.Errorf("%+v", got)
 	}
 }
@@ -214,14 +237,18 @@ func TestNextLeaderContinuesRetries(t *testing.T) {
 	r.set(func() { r.status = http.StatusServiceUnavailable })
 	r.environment("one")
 	failed := func(n int) func() bool {
-		return func() bool { w := r.waiting(); return len(w) == 1 && w[0].Attempts == n }
+		return func() bool {
+			w := r.waiting()
+			return len(w) == 1 && w[0].Attempts == n
+		}
 	}
 	poll.Until(r.t, "a failed attempt", failed(1))
 	stop()
 	r.set(func() { r.now = r.now.Add(10 * time.Second) })
 	stop = r.lead()
 	poll.Until(r.t, "a second attempt", failed(2))
-	if h, ok := state.Get[model.WebhookHealth](r.db.Local(), r.hookID()); !ok || h.Disabled || !strings.Contains(h.Error, "503") {
+	if h, ok := state.Get[model.WebhookHealth](r.db.Local(), r.hookID()); !ok ||
+		h.Disabled || !strings.Contains(h.Error, "503") {
 		t.Errorf("health %+v", h)
 	}
 	stop()
@@ -273,7 +300,10 @@ func TestFailingWebhookIsDisabled(t *testing.T) {
 	r.set(func() { r.status = http.StatusGone })
 	r.hook("environment.*")
 	r.environment("one")
-	poll.Until(r.t, "a failed attempt", func() bool { w := r.waiting(); return len(w) == 1 && w[0].Attempts == 1 })
+	poll.Until(r.t, "a failed attempt", func() bool {
+		w := r.waiting()
+		return len(w) == 1 && w[0].Attempts == 1
+	})
 	stop()
 	r.set(func() { r.now = r.now.Add(6 * 24 * time.Hour) })
 	stop = r.lead()
@@ -281,7 +311,8 @@ func TestFailingWebhookIsDisabled(t *testing.T) {
 		h, ok := state.Get[model.WebhookHealth](r.db.Local(), r.hookID())
 		return ok && h.Disabled && len(r.waiting()) == 0
 	})
-	if log := r.logLines(model.NotificationLogOf(r.org)); !strings.Contains(log, "disabled") || !strings.Contains(log, "webhook h") {
+	if log := r.logLines(model.NotificationLogOf(r.org)); !strings.Contains(log, "disabled") ||
+		!strings.Contains(log, "webhook h") {
 		t.Errorf("notices: %s", log)
 	}
 	r.set(func() { r.status = http.StatusOK })

@@ -13,7 +13,8 @@ const (
 )
 
 // Fetch requests contents that the steps of an order need and the agent lacks. It is repeated until they have arrived.
-// An unknown order is answered, too, with Closed: after a risky change the agent names a random one to get a fresh, signed response.
+// An unknown order is answered, too, with Closed: after a risky change the agent names a random one to get a fresh,
+// signed response.
 type Fetch struct {
 	Agent   string    `json:"agent"`
 	Order   string    `json:"order"`

@@ -15,21 +15,26 @@ import (
 // discoveryPrefix begins the id of a DiscoveryToken. Those of other tokens are hexadecimal.
 const discoveryPrefix = "discover-"
 
-// DiscoveryToken returns the token with which machines ask to join the environment of a name, ORGANIZATION/ENVIRONMENT. Anybody can
-// derive it. It trusts nothing yet: see WithTrust.
+// DiscoveryToken returns the token with which machines ask to join the environment of a name, ORGANIZATION/ENVIRONMENT.
+// Anybody can derive it. It trusts nothing yet: see WithTrust.
 func DiscoveryToken(name string) EnrollToken {
 	id := sha256.Sum256([]byte("muster-discovery-id\x00" + name))
 	seed := sha256.Sum256([]byte("muster-discovery-key\x00" + name))
 	org, env, _ := strings.Cut(name, "/")
 	return EnrollToken{
-		ID: discoveryPrefix + hex.EncodeToString(id[:16]), Seed: seed[:], Key: make([]byte, ed25519.PublicKeySize), Organization: org, Environment: env,
+		ID:           discoveryPrefix + hex.EncodeToString(id[:16]),
+		Seed:         seed[:],
+		Key:          make([]byte, ed25519.PublicKeySize),
+		Organization: org,
+		Environment:  env,
 	}
 }
 
 // IsDiscovery reports whether DiscoveryToken has made the token.
 func (t EnrollToken) IsDiscovery() bool { return strings.HasPrefix(t.ID, discoveryPrefix) }
 
-// Trust returns the public part of a token as text: the generation and the key of the organization, and the digest of the CA, if any.
+// Trust returns the public part of a token as text: the generation and the key of the organization, and the digest of
+// the CA, if any.
 func (t EnrollToken) Trust() string {
 	ca, _ := hex.DecodeString(t.CA) // see validate
 	return strconv.FormatUint(t.Generation, 10) + "." + base64.RawURLEncoding.EncodeToString(append(ca, t.Key...))
@@ -50,19 +55,22 @@ func (t EnrollToken) WithTrust(text string) (EnrollToken, error) {
 	return t, nil
 }
 
-// Code returns the short name of an agent's key, such as 7K2M-9QXD-41BF, which people compare before they accept a machine.
+// Code returns the short name of an agent's key, such as 7K2M-9QXD-41BF, which people compare before they accept a
+// machine.
 func Code(key ed25519.PublicKey) string {
 	sum := sha256.Sum256(key)
 	text := base32.NewEncoding("0123456789ABCDEFGHJKMNPQRSTVWXYZ").EncodeToString(sum[:10])
 	return text[:4] + "-" + text[4:8] + "-" + text[8:12]
 }
 
-// SignIntroduction returns the response to a machine that trusts no key of the organization: the current key, signed with itself.
+// SignIntroduction returns the response to a machine that trusts no key of the organization: the current key, signed
+// with itself.
 func SignIntroduction(key ed25519.PrivateKey, generation uint64) ([]byte, error) {
 	return Sign(KindIntroduction, key, OrganizationKeys{Generation: generation, Signing: key.Public().(ed25519.PublicKey)})
 }
 
-// OpenIntroduction returns the keys of SignIntroduction. They are only as trustworthy as the connection. Errors are those of Open.
+// OpenIntroduction returns the keys of SignIntroduction. They are only as trustworthy as the connection. Errors are
+// those of Open.
 func OpenIntroduction(data []byte) (keys OrganizationKeys, err error) {
 	env, err := parse(data)
 	if err != nil {

@@ -24,7 +24,8 @@ func TestTrustCarriesCAAndKeyOfOrganization(t *testing.T) {
 }
 
 func TestCodeHasThreeGroupsWithoutConfusableLetters(t *testing.T) {
-	if code := Code(testToken().Key); !regexp.MustCompile(`^[0-9A-HJKMNP-TV-Z]{4}(-[0-9A-HJKMNP-TV-Z]{4}){2}$`).MatchString(code) {
+	if code := Code(testToken().Key); !regexp.MustCompile(
+		`^[0-9A-HJKMNP-TV-Z]{4}(-[0-9A-HJKMNP-TV-Z]{4}){2}$`).MatchString(code) {
 		t.Error(code)
 	}
 }

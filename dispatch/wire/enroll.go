@@ -136,7 +136,8 @@ func OpenEnroll(data []byte, tokenKey ed25519.PublicKey) (Enroll, error) {
 		return Enroll{}, err
 	}
 	if len(e.Key) != ed25519.PublicKeySize {
-		return Enroll{}, fmt.Errorf("open enroll: %w: the agent's key has %d bytes, want %d", ErrMalformed, len(e.Key), ed25519.PublicKeySize)
+		return Enroll{}, fmt.Errorf("open enroll: %w: the agent's key has %d bytes, want %d",
+			ErrMalformed, len(e.Key), ed25519.PublicKeySize)
 	}
 	if err := CheckSealingKey(e.SealingKey); err != nil {
 		return Enroll{}, fmt.Errorf("open enroll: %w", err)

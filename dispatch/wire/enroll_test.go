@@ -13,8 +13,12 @@ import (
 
 func testToken() EnrollToken {
 	return EnrollToken{
-		ID: "0a1b", Seed: bytes.Repeat([]byte{9}, ed25519.SeedSize), CA: strings.Repeat("ab", 32),
-		Key: pubOf(testKey(3)), Organization: "Acme", Environment: "Production",
+		ID:           "0a1b",
+		Seed:         bytes.Repeat([]byte{9}, ed25519.SeedSize),
+		CA:           strings.Repeat("ab", 32),
+		Key:          pubOf(testKey(3)),
+		Organization: "Acme",
+		Environment:  "Production",
 	}
 }
 
@@ -77,7 +81,11 @@ func TestEnrollTokenIsNotLogged(t *testing.T) {
 func TestEnroll(t *testing.T) {
 	tok := testToken()
 	key := testKey(4)
-	data, err := SignEnroll(tok, key, Enroll{Name: "web1", SealingKey: testSealingKey(1).PublicKey().Bytes(), ReplyTo: "enroll.q"})
+	data, err := SignEnroll(tok, key, Enroll{
+		Name:       "web1",
+		SealingKey: testSealingKey(1).PublicKey().Bytes(),
+		ReplyTo:    "enroll.q",
+	})
 	if err != nil {
 		t.Fatal(err)
 	}
@@ -88,7 +96,8 @@ func TestEnroll(t *testing.T) {
 	if err != nil {
 		t.Fatal(err)
 	}
-	if e.Name != "web1" || e.Token != tok.ID || e.Agent != AgentID(pubOf(key)) || !e.Key.Equal(pubOf(key)) || e.ReplyTo != "enroll.q" {
+	if e.Name != "web1" || e.Token != tok.ID || e.Agent != AgentID(pubOf(key)) ||
+		!e.Key.Equal(pubOf(key)) || e.ReplyTo != "enroll.q" {
 		t.Errorf("%+v", e)
 	}
 	if _, err := SignEnroll(EnrollToken{}, key, Enroll{}); !errors.Is(err, ErrMalformed) {
@@ -126,7 +135,10 @@ func TestOpenEnrollRefuses(t *testing.T) {
 		{"a sealing key of low order", with(func(e *Enroll) { e.SealingKey = make([]byte, 32) }), ErrMalformed},
 		{"another token", with(func(e *Enroll) { e.Token = "other" }), ErrSignature},
 		{"another agent's id", with(func(e *Enroll) { e.Agent = AgentID(pubOf(testKey(5))) }), ErrSignature},
-		{"another agent's key", with(func(e *Enroll) { e.Key = pubOf(testKey(5)); e.Agent = AgentID(e.Key) }), ErrSignature},
+		{"another agent's key", with(func(e *Enroll) {
+			e.Key = pubOf(testKey(5))
+			e.Agent = AgentID(e.Key)
+		}), ErrSignature},
 		{"no key", with(func(e *Enroll) { e.Key = nil }), ErrMalformed},
 		{"no proof", with(func(e *Enroll) { e.Proof = nil }), ErrSignature},
 		{"not signed with the token's key", mustSign(t, KindEnroll, testKey(6), good), ErrSignature},

@@ -20,8 +20,8 @@ const (
 // ExecuteCommand is the kind of execution whose payload is a Command.
 const ExecuteCommand = "command"
 
-// Execution offers an agent work that must not be done twice. The agent begins only with a Grant. The offer is repeated until its outcome
-// is recorded, so an outcome needs no receipt.
+// Execution offers an agent work that must not be done twice. The agent begins only with a Grant. The offer is repeated
+// until its outcome is recorded, so an outcome needs no receipt.
 type Execution struct {
 	ID      string          `json:"id"` // random
 	Kind    string          `json:"kind"`
@@ -57,7 +57,8 @@ const (
 	MaxLines  = 32 << 10 // of Lines.Text
 )
 
-// Lines is output of a running execution. It is sent once. It has only whole lines, so that no secret is divided between two messages.
+// Lines is output of a running execution. It is sent once. It has only whole lines, so that no secret is divided
+// between two messages.
 type Lines struct {
 	ID   string `json:"id"`
 	Text string `json:"text"`

@@ -22,8 +22,8 @@ const (
 // MaxDocument is the maximum size of Document.Value in bytes.
 const MaxDocument = 4 << 20
 
-// Collect asks an agent to execute an inventory command. It carries only the command's name: the machine decides what that means.
-// The orchestrator repeats it until the Document is recorded.
+// Collect asks an agent to execute an inventory command. It carries only the command's name: the machine decides what
+// that means. The orchestrator repeats it until the Document is recorded.
 type Collect struct {
 	Run     string    `json:"run,omitempty"` // "": the orchestrator lacks a native document that the agent announced
 	Command string    `json:"command"`
@@ -46,7 +46,8 @@ type Document struct {
 	Refused    bool            `json:"refused,omitempty"` // the machine does not have or allow the command
 }
 
-// NativeDigests has the first digits of the digests of an agent's native documents. Those that are not known yet are "".
+// NativeDigests has the first digits of the digests of an agent's native documents. Those that are not known yet are
+// "".
 type NativeDigests struct {
 	Facts    string `json:"facts,omitempty"`
 	Packages string `json:"packages,omitempty"`

@@ -7,9 +7,9 @@ import (
 	"slices"
 )
 
-// KeyChain leads from the earlier signing keys of an agent to its current one. Each link is a public key with the signature of its
-// predecessor. It is part of all messages of the agent, so a new key works before it is recorded, and after the restore of a snapshot
-// that has an earlier one. It holds no secret.
+// KeyChain leads from the earlier signing keys of an agent to its current one. Each link is a public key with the
+// signature of its predecessor. It is part of all messages of the agent, so a new key works before it is recorded, and
+// after the restore of a snapshot that has an earlier one. It holds no secret.
 type KeyChain []byte
 
 const (
@@ -41,8 +41,8 @@ func (c KeyChain) follow(key ed25519.PublicKey) ed25519.PublicKey {
 	return key
 }
 
-// OpenFromAgent is like Open, but also accepts a successor of the recorded key. It returns the key that has signed. The caller must
-// check that the body names the agent.
+// OpenFromAgent is like Open, but also accepts a successor of the recorded key. It returns the key that has signed. The
+// caller must check that the body names the agent.
 func OpenFromAgent(data []byte, kind Kind, recorded ed25519.PublicKey, into any) (ed25519.PublicKey, error) {
 	env, err := parse(data)
 	if err != nil {

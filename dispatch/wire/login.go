@@ -31,9 +31,9 @@ func (a Agent) SignLogin(user string, counter uint64, at time.Time) (string, err
 	return text, nil
 }
 
-// VerifyLogin verifies a statement of SignLogin: its signature by pub or a successor, its user, and that its time differs from now
-// by at most window. The caller must check that the counter has grown. Errors wrap ErrUser, ErrWindow or an
-// error of Open.
+// VerifyLogin verifies a statement of SignLogin: its signature by pub or a successor, its user, and that its time
+// differs from now by at most window. The caller must check that the counter has grown. Errors wrap ErrUser, ErrWindow
+// or an error of Open.
 func VerifyLogin(user, password string, pub ed25519.PublicKey, now time.Time, window time.Duration) (Login, error) {
 	var login Login
 	if len(password) > maxLogin {

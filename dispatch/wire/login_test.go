@@ -24,7 +24,8 @@ func TestLogin(t *testing.T) {
 	key := testKey(1)
 	user := "agent." + AgentID(pubOf(key))
 	password := mustLogin(t, user, loginTime, key)
-	if len(password) > 1024 || strings.Trim(password, "ABCDEFGHIJKLMNOPQRSTUVWXYZabcdefghijklmnopqrstuvwxyz0123456789-_") != "" {
+	if len(password) > 1024 ||
+		strings.Trim(password, "ABCDEFGHIJKLMNOPQRSTUVWXYZabcdefghijklmnopqrstuvwxyz0123456789-_") != "" {
 		t.Errorf("password of %d bytes: %s", len(password), password)
 	}
 	login, err := VerifyLogin(user, password, pubOf(key), loginTime.Add(2*time.Hour), 2*time.Hour)

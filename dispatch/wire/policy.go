@@ -34,7 +34,8 @@ type RuleGroup struct {
 	Risky      *Risky   `json:"risky,omitempty"`
 	Notifies   []string `json:"notifies,omitempty"` // as in Step, for a correction
 
-	// A group with an Action has one resource and no Rule. It is an action of a handler, and follows the resources of its application.
+	// A group with an Action has one resource and no Rule. It is an action of a handler, and follows the resources of its
+	// application.
 	Action  string `json:"action,omitempty"`
 	Handles string `json:"handles,omitempty"` // as in Step
 }

@@ -34,7 +34,8 @@ func Compress[T Step | Prediction](list []T) ([]byte, error) {
 
 // Decompress reverses Compress for a list of at most limit elements. Errors wrap ErrMalformed.
 func Decompress[T Step | Prediction](data []byte, limit int) (list []T, err error) {
-	d := json.NewDecoder(io.LimitReader(flate.NewReader(bytes.NewReader(data)), min(MaxSize, int64(limit+1)*2*maxAnswerText)))
+	d := json.NewDecoder(io.LimitReader(flate.NewReader(bytes.NewReader(data)),
+		min(MaxSize, int64(limit+1)*2*maxAnswerText)))
 	if t, _ := d.Token(); t != json.Delim('[') {
 		return nil, fmt.Errorf("%w: a preview is not a list", ErrMalformed)
 	}

@@ -23,7 +23,8 @@ func testQuery(t testing.TB, q Question) (Query, *ecdh.PrivateKey) {
 func TestAnswerRoundTrip(t *testing.T) {
 	q, key := testQuery(t, Question{Subject: SubjectFile, Name: "/etc/motd", Limit: 16})
 	for _, want := range []Answer{
-		{Part: []byte("top secret"), Size: 10, End: true, Tag: "1-2"}, {End: true}, {Code: RefusedNotFound, Text: "no such file"},
+		{Part: []byte("top secret"), Size: 10, End: true, Tag: "1-2"}, {End: true},
+		{Code: RefusedNotFound, Text: "no such file"},
 	} {
 		s, err := SealAnswer(q, want)
 		if err != nil {

@@ -8,16 +8,16 @@ import (
 	"time"
 )
 
-// Repeat stands for a heartbeat that differs from the previous one of its connection only in its age. An embedded hub sends the
-// leader a JSON list of them in place of the heartbeats. The leader returns those whose heartbeat it lacks.
+// Repeat stands for a heartbeat that differs from the previous one of its connection only in its age. An embedded hub
+// sends the leader a JSON list of them in place of the heartbeats. The leader returns those whose heartbeat it lacks.
 type Repeat struct {
 	Agent  string        `json:"agent"`
 	Digest string        `json:"digest"` // see PeekHeartbeat
 	Age    time.Duration `json:"age"`    // Presence.Age
 }
 
-// PeekHeartbeat returns the age in a heartbeat, and a digest of all else but its signature. Nothing is verified. The digest is "" if
-// data is no heartbeat.
+// PeekHeartbeat returns the age in a heartbeat, and a digest of all else but its signature. Nothing is verified. The
+// digest is "" if data is no heartbeat.
 func PeekHeartbeat(data []byte) (digest string, age time.Duration) {
 	env, err := parse(data)
 	if err != nil || env.Kind != KindPresence {

@@ -11,11 +11,13 @@ func TestDigestOfHeartbeatIgnoresOnlyItsAge(t *testing.T) {
 		return PeekHeartbeat(mustSign(t, KindPresence, testKey(1), p))
 	}
 	first, _ := peek(Presence{Version: `"age":1`, Age: time.Second})
-	if digest, age := peek(Presence{Version: `"age":1`, Age: time.Hour}); digest != first || first == "" || age != time.Hour {
+	if digest, age := peek(Presence{Version: `"age":1`, Age: time.Hour}); digest != first ||
+		first == "" || age != time.Hour {
 		t.Errorf("a repeat has the digest %q and the age %s; the first had %q", digest, age, first)
 	}
 	for _, p := range []Presence{
-		{Version: `"age":2`, Age: time.Second}, {Version: `"age":1`, Age: time.Second, Stopping: true}, {Version: `"age":1`, Age: time.Second, Problem: "x"},
+		{Version: `"age":2`, Age: time.Second}, {Version: `"age":1`, Age: time.Second, Stopping: true},
+		{Version: `"age":1`, Age: time.Second, Problem: "x"},
 	} {
 		if digest, _ := peek(p); digest == first {
 			t.Errorf("%+v counts as a repeat", p)

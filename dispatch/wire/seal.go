@@ -36,7 +36,8 @@ type KeyStatus struct {
 	CA           string           `json:"ca,omitempty"`          // SHA-256 of the CA that it pins, hexadecimal
 }
 
-// KeyAnswer is the body of KindSealingKey, the response to a KeyStatus. Each request in it names what it replaces, so a replay has no effect.
+// KeyAnswer is the body of KindSealingKey, the response to a KeyStatus. Each request in it names what it replaces, so a
+// replay has no effect.
 type KeyAnswer struct {
 	SealingKey // that the orchestrator has recorded
 
@@ -45,11 +46,13 @@ type KeyAnswer struct {
 	NewCA   []byte            `json:"newCA,omitempty"`   // DER
 }
 
-// Orchestrator seals the messages of an organization for one agent, and opens those of the agent. It is safe for concurrent use.
+// Orchestrator seals the messages of an organization for one agent, and opens those of the agent. It is safe for
+// concurrent use.
 type Orchestrator struct {
 	Key         ed25519.PrivateKey
 	SealingKeys []*ecdh.PrivateKey // each of them opens
-	// Succession, from SignSuccession, leads an agent with earlier keys to Key. It is nil if the agent has the current ones.
+	// Succession, from SignSuccession, leads an agent with earlier keys to Key. It is nil if the agent has the current
+	// ones.
 	Succession []byte
 
 	AgentID         string            // "": that of AgentKey
@@ -78,8 +81,8 @@ type sealedHeader struct {
 	Succession []byte `json:"succession,omitempty"` // from an agent: its KeyChain
 }
 
-// address is what both the signature and the encryption of a message are bound to. So the receiver of a message cannot pass it on to
-// another agent, and nobody can send it back or give it another kind.
+// address is what both the signature and the encryption of a message are bound to. So the receiver of a message cannot
+// pass it on to another agent, and nobody can send it back or give it another kind.
 type address struct {
 	kind             Kind
 	agent, direction string
@@ -99,8 +102,8 @@ func (o Orchestrator) Seal(kind Kind, body any) ([]byte, error) {
 	return seal(address{kind, o.id(), toAgent}, o.Key, o.AgentSealingKey, o.Succession, body)
 }
 
-// Open decrypts and verifies a message of the agent, and decodes its body. Errors wrap ErrMalformed, ErrVersion, ErrKind, ErrSealed or
-// ErrSignature.
+// Open decrypts and verifies a message of the agent, and decodes its body. Errors wrap ErrMalformed, ErrVersion,
+// ErrKind, ErrSealed or ErrSignature.
 func (o Orchestrator) Open(data []byte, kind Kind, into any) error {
 	at := address{kind, o.id(), fromAgent}
 	header, body, err := decrypt(data, at, o.SealingKeys)
@@ -126,8 +129,9 @@ func (a Agent) Seal(kind Kind, body any) ([]byte, error) {
 	return seal(address{kind, a.id(), fromAgent}, a.Key, a.Organization.Sealing, a.Chain, body)
 }
 
-// Open decrypts and verifies a message of the organization, and decodes its body. It returns the keys to use from now on: those of a
-// succession in the message that the trusted key has signed, or else a.Organization. Errors are those of Orchestrator.Open.
+// Open decrypts and verifies a message of the organization, and decodes its body. It returns the keys to use from now
+// on: those of a succession in the message that the trusted key has signed, or else a.Organization. Errors are those of
+// Orchestrator.Open.
 func (a Agent) Open(data []byte, kind Kind, into any) (OrganizationKeys, error) {
 	at := address{kind, a.id(), toAgent}
 	keys := a.Organization
@@ -135,9 +139,11 @@ func (a Agent) Open(data []byte, kind Kind, into any) (OrganizationKeys, error) 
 	if err != nil {
 		return keys, err
 	}
-	// A succession that does not verify may be one that the agent has followed already. The signature of the message decides.
+	// A succession that does not verify may be one that the agent has followed already. The signature of the message
+	// decides.
 	var next OrganizationKeys
-	if header.Succession != nil && Open(header.Succession, kindSuccession, keys.Signing, &next) == nil && next.Generation >= keys.Generation {
+	if header.Succession != nil && Open(header.Succession, kindSuccession, keys.Signing, &next) == nil &&
+		next.Generation >= keys.Generation {
 		keys = next
 	}
 	if err := decodeSigned(at, keys.Signing, header.Sig, body, into); err != nil {

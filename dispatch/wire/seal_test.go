@@ -24,9 +24,21 @@ func testSealingKey(n byte) *ecdh.PrivateKey {
 func testPair(agent, generation byte) (Orchestrator, Agent) {
 	key := testKey(100 + generation)
 	sealing := testSealingKey(100 + generation)
-	a := Agent{Key: testKey(agent), SealingKeys: []*ecdh.PrivateKey{testSealingKey(agent)},
-		Organization: OrganizationKeys{Generation: uint64(generation), Signing: pubOf(key), Sealing: sealing.PublicKey().Bytes()}}
-	return Orchestrator{Key: key, SealingKeys: []*ecdh.PrivateKey{sealing}, AgentKey: pubOf(a.Key), AgentSealingKey: a.SealingKeys[0].PublicKey().Bytes()}, a
+	a := Agent{
+		Key:         testKey(agent),
+		SealingKeys: []*ecdh.PrivateKey{testSealingKey(agent)},
+		Organization: OrganizationKeys{
+			Generation: uint64(generation),
+			Signing:    pubOf(key),
+			Sealing:    sealing.PublicKey().Bytes(),
+		},
+	}
+	return Orchestrator{
+		Key:             key,
+		SealingKeys:     []*ecdh.PrivateKey{sealing},
+		AgentKey:        pubOf(a.Key),
+		AgentSealingKey: a.SealingKeys[0].PublicKey().Bytes(),
+	}, a
 }
 
 func mustSeal(t testing.TB, end interface {
@@ -43,13 +55,20 @@ func mustSeal(t testing.TB, end interface {
 func TestSealedMessagesOpenAtTheOtherEndOnly(t *testing.T) {
 	o, a := testPair(1, 0)
 	want := Order{
-		ID: "o1", Agent: "a1", Epoch: 3, Term: 4, Sequence: 5,
-		Issued: time.Date(2030, 1, 2, 3, 4, 5, 6, time.UTC), Expires: time.Date(2030, 1, 2, 4, 4, 5, 6, time.UTC),
-		Catalogs: []Catalog{{Digest: Digest(nil), Steps: 3}, {Digest: Digest([]byte("x")), Steps: 4}}, Contents: []Content{WholeContent([]byte("<&>\x00\n"))},
+		ID:       "o1",
+		Agent:    "a1",
+		Epoch:    3,
+		Term:     4,
+		Sequence: 5,
+		Issued:   time.Date(2030, 1, 2, 3, 4, 5, 6, time.UTC),
+		Expires:  time.Date(2030, 1, 2, 4, 4, 5, 6, time.UTC),
+		Catalogs: []Catalog{{Digest: Digest(nil), Steps: 3}, {Digest: Digest([]byte("x")), Steps: 4}},
+		Contents: []Content{WholeContent([]byte("<&>\x00\n"))},
 	}
 	var got Order
 	order := mustSeal(t, o, KindOrder, want)
-	if keys, err := a.Open(order, KindOrder, &got); err != nil || !reflect.DeepEqual(want, got) || got.Steps() != 7 || !keys.Equal(a.Organization) {
+	if keys, err := a.Open(order, KindOrder, &got); err != nil || !reflect.DeepEqual(want, got) ||
+		got.Steps() != 7 || !keys.Equal(a.Organization) {
 		t.Errorf("got %+v, %v\nsent %+v", got, err, want)
 	}
 	var r Result
@@ -57,7 +76,8 @@ func TestSealedMessagesOpenAtTheOtherEndOnly(t *testing.T) {
 	if err := o.Open(result, KindResult, &r); err != nil || r.Order != "top secret" {
 		t.Errorf("%+v, %v", r, err)
 	}
-	if env, err := parse(result); err != nil || env.Body != nil || env.Key != a.id() || bytes.Contains(env.Sealed, []byte("secret")) {
+	if env, err := parse(result); err != nil || env.Body != nil || env.Key != a.id() ||
+		bytes.Contains(env.Sealed, []byte("secret")) {
 		t.Errorf("the envelope is %+v, %v", env, err)
 	}
 	if _, err := a.Open(result, KindResult, &r); !errors.Is(err, ErrSealed) {
@@ -74,7 +94,13 @@ func TestAgentRefusesWhatTheOrganizationHasNotSealedForIt(t *testing.T) {
 	toOther, other := testPair(2, 0)
 	otherOrg, _ := testPair(1, 9)
 	body := []byte(`{"id":"o"}`)
-	clear, _ := envelope{Version: Version, Kind: KindOrder, Key: KeyID(pubOf(o.Key)), Body: body, Sig: ed25519.Sign(o.Key, signed(KindOrder, body))}.encode()
+	clear, _ := envelope{
+		Version: Version,
+		Kind:    KindOrder,
+		Key:     KeyID(pubOf(o.Key)),
+		Body:    body,
+		Sig:     ed25519.Sign(o.Key, signed(KindOrder, body)),
+	}.encode()
 	// passOn is what an agent can do with a message of its own: encrypt the signed text again.
 	passOn := func(receiver Agent, data []byte, kind Kind) []byte {
 		env, _ := parse(data)
@@ -91,12 +117,13 @@ func TestAgentRefusesWhatTheOrganizationHasNotSealedForIt(t *testing.T) {
 		data []byte
 		want error
 	}{
-		"clear, and correctly signed":  {clear, ErrSealed},
-		"altered":                      {altered(t, good, func(e *envelope) { e.Sealed[40] ^= 1 }), ErrSealed},
-		"for another agent":            {mustSeal(t, toOther, KindOrder, Order{}), ErrSealed},
-		"passed on by another agent":   {passOn(other, mustSeal(t, toOther, KindOrder, Order{}), KindOrder), ErrSignature},
-		"signed as another kind":       {passOn(a, mustSeal(t, o, KindQuery, Order{}), KindOrder), ErrSignature},
-		"labeled as another kind":      {altered(t, mustSeal(t, o, KindQuery, Order{}), func(e *envelope) { e.Kind = KindOrder }), ErrSealed},
+		"clear, and correctly signed": {clear, ErrSealed},
+		"altered":                     {altered(t, good, func(e *envelope) { e.Sealed[40] ^= 1 }), ErrSealed},
+		"for another agent":           {mustSeal(t, toOther, KindOrder, Order{}), ErrSealed},
+		"passed on by another agent":  {passOn(other, mustSeal(t, toOther, KindOrder, Order{}), KindOrder), ErrSignature},
+		"signed as another kind":      {passOn(a, mustSeal(t, o, KindQuery, Order{}), KindOrder), ErrSignature},
+		"labeled as another kind": {altered(t, mustSeal(t, o, KindQuery, Order{}),
+			func(e *envelope) { e.Kind = KindOrder }), ErrSealed},
 		"of another kind":              {mustSeal(t, o, KindQuery, Order{}), ErrKind},
 		"signed by another":            {mustSeal(t, otherOrg, KindOrder, Order{}), ErrSignature},
 		"with a body of another shape": {mustSeal(t, o, KindOrder, []int{1}), ErrMalformed},

@@ -34,7 +34,8 @@ const MaxFrame = 256 << 10
 
 const frameHeader = 5 // kind and length
 
-// SessionConn is either end of the stream of a session. Read and Write carry SSH. Write and Send are safe for concurrent use.
+// SessionConn is either end of the stream of a session. Read and Write carry SSH. Write and Send are safe for
+// concurrent use.
 type SessionConn struct {
 	net.Conn
 	handle func(FrameKind, []byte) error

@@ -96,7 +96,14 @@ func (a Agent) Sign(kind Kind, body any) ([]byte, error) {
 	if err != nil {
 		return nil, fmt.Errorf("sign %s: %w", kind, err)
 	}
-	return envelope{Version: Version, Kind: kind, Key: a.id(), Chain: a.Chain, Body: raw, Sig: ed25519.Sign(key, signed(kind, raw))}.encode()
+	return envelope{
+		Version: Version,
+		Kind:    kind,
+		Key:     a.id(),
+		Chain:   a.Chain,
+		Body:    raw,
+		Sig:     ed25519.Sign(key, signed(kind, raw)),
+	}.encode()
 }
 
 // Open verifies a clear envelope with pub and decodes its body into the value that into points to. Unknown fields
@@ -123,7 +130,8 @@ func verify(data []byte, kind Kind, pub ed25519.PublicKey) ([]byte, error) {
 		return nil, fmt.Errorf("open %s: %w: %.32q", kind, ErrKind, env.Kind)
 	}
 	if len(pub) != ed25519.PublicKeySize {
-		return nil, fmt.Errorf("open %s: %w: public key has %d bytes, want %d", kind, ErrSignature, len(pub), ed25519.PublicKeySize)
+		return nil, fmt.Errorf("open %s: %w: public key has %d bytes, want %d",
+			kind, ErrSignature, len(pub), ed25519.PublicKeySize)
 	}
 	if want := KeyID(pub); env.Key != want {
 		return nil, fmt.Errorf("open %s: %w: signed with key %.32q, want %s", kind, ErrSignature, env.Key, want)

@@ -74,17 +74,25 @@ func TestOpenRefuses(t *testing.T) {
 		pub  ed25519.PublicKey
 		want error
 	}{
-		{"altered body", altered(t, good, func(e *envelope) { e.Body[len(e.Body)/2] ^= 1 }), KindLogin, pubOf(key), ErrSignature},
-		{"body of another message", altered(t, good, func(e *envelope) { e.Body = second.Body }), KindLogin, pubOf(key), ErrSignature},
+		{"altered body", altered(t, good, func(e *envelope) {
+			e.Body[len(e.Body)/2] ^= 1
+		}), KindLogin, pubOf(key), ErrSignature},
+		{"body of another message", altered(t, good, func(e *envelope) { e.Body = second.Body }),
+			KindLogin, pubOf(key), ErrSignature},
 		{"altered signature", altered(t, good, func(e *envelope) { e.Sig[0] ^= 1 }), KindLogin, pubOf(key), ErrSignature},
 		{"no signature", altered(t, good, func(e *envelope) { e.Sig = nil }), KindLogin, pubOf(key), ErrSignature},
 		{"short signature", altered(t, good, func(e *envelope) { e.Sig = e.Sig[:63] }), KindLogin, pubOf(key), ErrSignature},
-		{"altered key id", altered(t, good, func(e *envelope) { e.Key = "f" + e.Key[1:] }), KindLogin, pubOf(key), ErrSignature},
+		{"altered key id", altered(t, good, func(e *envelope) {
+			e.Key = "f" + e.Key[1:]
+		}), KindLogin, pubOf(key), ErrSignature},
 		{"other key", good, KindLogin, pubOf(other), ErrSignature},
-		{"other key with the right key id", altered(t, mustSign(t, KindLogin, other, Login{}), func(e *envelope) { e.Key = KeyID(pubOf(key)) }), KindLogin, pubOf(key), ErrSignature},
+		{"other key with the right key id", altered(t, mustSign(t, KindLogin, other, Login{}), func(e *envelope) {
+			e.Key = KeyID(pubOf(key))
+		}), KindLogin, pubOf(key), ErrSignature},
 		{"no key", good, KindLogin, nil, ErrSignature},
 		{"other kind", good, KindPresence, pubOf(key), ErrKind},
-		{"altered kind", altered(t, good, func(e *envelope) { e.Kind = KindPresence }), KindPresence, pubOf(key), ErrSignature},
+		{"altered kind", altered(t, good, func(e *envelope) { e.Kind = KindPresence }),
+			KindPresence, pubOf(key), ErrSignature},
 		{"newer version", altered(t, good, func(e *envelope) { e.Version = 2 }), KindLogin, pubOf(key), ErrVersion},
 		{"no version", altered(t, good, func(e *envelope) { e.Version = 0 }), KindLogin, pubOf(key), ErrMalformed},
 		{"truncated", good[:len(good)-1], KindLogin, pubOf(key), ErrMalformed},

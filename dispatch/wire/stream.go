@@ -100,7 +100,8 @@ func ReadStreamHello(r io.Reader) (h StreamHello, err error) {
 	if _, err := io.ReadFull(r, text); err != nil {
 		return h, fmt.Errorf("read the hello of a stream: %w", err)
 	}
-	if json.Unmarshal(text, &h) != nil || h.ID == "" || h.Node == "" || h.Secret == "" { // the decoder's error could quote the secret
+	// The decoder's error could quote the secret.
+	if json.Unmarshal(text, &h) != nil || h.ID == "" || h.Node == "" || h.Secret == "" {
 		return StreamHello{}, fmt.Errorf("%w: the hello of a stream is incomplete", ErrMalformed)
 	}
 	return h, nil

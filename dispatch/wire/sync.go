@@ -78,7 +78,8 @@ func OutcomeOf(r StepResult) Outcome {
 	return OutcomeError
 }
 
-// Result returns a step's result with this outcome, without messages. It is false for OutcomePending and unknown letters.
+// Result returns a step's result with this outcome, without messages. It is false for OutcomePending and unknown
+// letters.
 func (o Outcome) Result(step int) (r StepResult, ok bool) {
 	r = StepResult{Step: step}
 	switch o {
@@ -160,7 +161,8 @@ func (s *SyncState) Validate() error {
 	}
 	for _, h := range s.Orders {
 		if h.ID == "" || h.ChangeNum < 0 || len(h.Steps) == 0 || len(h.Steps) > maxHeldSteps || h.Sequence > s.Highest {
-			return fmt.Errorf("sync state: %w: order %.40q has %d steps and sequence %d", ErrMalformed, h.ID, len(h.Steps), h.Sequence)
+			return fmt.Errorf("sync state: %w: order %.40q has %d steps and sequence %d",
+				ErrMalformed, h.ID, len(h.Steps), h.Sequence)
 		}
 		for _, o := range []byte(h.Steps) {
 			switch Outcome(o) {

@@ -10,11 +10,51 @@ import (
 
 // testSyncState returns a sync state with two finished orders and an unfinished one.
 func testSyncState() SyncState {
-	s := SyncState{Agent: "a1", Epoch: 7, Above: 3, Journal: "J1", Floor: 1, Highest: 6, Before: "00ff", Orders: []HeldOrder{
-		{ID: "o4", ChangeID: "c4", ChangeNum: 4, Epoch: 6, Term: 2, Sequence: 4, Issued: time.Unix(4, 0).UTC(), Done: true, Steps: "oc"},
-		{ID: "o5", ChangeID: "c5", ChangeNum: 5, Epoch: 6, Term: 2, Sequence: 5, Issued: time.Unix(5, 0).UTC(), Done: true, Steps: "ceis", Error: "no"},
-		{ID: "o6", ChangeID: "c6", ChangeNum: 6, Epoch: 6, Term: 3, Sequence: 6, Issued: time.Unix(6, 0).UTC(), Expires: time.Unix(7, 0).UTC(), Steps: "o."},
-	}}
+	s := SyncState{
+		Agent:   "a1",
+		Epoch:   7,
+		Above:   3,
+		Journal: "J1",
+		Floor:   1,
+		Highest: 6,
+		Before:  "00ff",
+		Orders: []HeldOrder{
+			{
+				ID:        "o4",
+				ChangeID:  "c4",
+				ChangeNum: 4,
+				Epoch:     6,
+				Term:      2,
+				Sequence:  4,
+				Issued:    time.Unix(4, 0).UTC(),
+				Done:      true,
+				Steps:     "oc",
+			},
+			{
+				ID:        "o5",
+				ChangeID:  "c5",
+				ChangeNum: 5,
+				Epoch:     6,
+				Term:      2,
+				Sequence:  5,
+				Issued:    time.Unix(5, 0).UTC(),
+				Done:      true,
+				Steps:     "ceis",
+				Error:     "no",
+			},
+			{
+				ID:        "o6",
+				ChangeID:  "c6",
+				ChangeNum: 6,
+				Epoch:     6,
+				Term:      3,
+				Sequence:  6,
+				Issued:    time.Unix(6, 0).UTC(),
+				Expires:   time.Unix(7, 0).UTC(),
+				Steps:     "o.",
+			},
+		},
+	}
 	s.Digest = ChainDigest(ChainDigest(s.Before, s.Orders[0]), s.Orders[1])
 	return s
 }
@@ -23,7 +63,8 @@ func TestSyncStateRoundTrip(t *testing.T) {
 	o, a := testPair(1, 0)
 	var got SyncState
 	want := testSyncState()
-	if err := o.Open(mustSeal(t, a, KindSyncState, want), KindSyncState, &got); err != nil || got.Validate() != nil || !reflect.DeepEqual(got, want) || !got.Complete() {
+	if err := o.Open(mustSeal(t, a, KindSyncState, want), KindSyncState, &got); err != nil || got.Validate() != nil ||
+		!reflect.DeepEqual(got, want) || !got.Complete() {
 		t.Errorf("%+v, %v", got, err)
 	}
 	for name, change := range map[string]func(*SyncState){
@@ -64,8 +105,11 @@ func TestInvalidSyncStatesAreRefused(t *testing.T) {
 
 func TestOutcomeOf(t *testing.T) {
 	for want, r := range map[Outcome]StepResult{
-		OutcomeOK: {Status: StatusOK}, OutcomeChanged: {Status: StatusOK, Changed: true}, OutcomeSkipped: {Status: StatusSkipped},
-		OutcomeInterrupted: {Status: StatusInterrupted, Changed: true}, OutcomeError: {Status: StatusError, Changed: true},
+		OutcomeOK:          {Status: StatusOK},
+		OutcomeChanged:     {Status: StatusOK, Changed: true},
+		OutcomeSkipped:     {Status: StatusSkipped},
+		OutcomeInterrupted: {Status: StatusInterrupted, Changed: true},
+		OutcomeError:       {Status: StatusError, Changed: true},
 	} {
 		if got := OutcomeOf(r); got != want {
 			t.Errorf("%+v is %q, want %q", r, got, want)
@@ -107,7 +151,8 @@ func FuzzOpenSyncRequest(f *testing.F) {
 		if Open(data, KindSyncRequest, pubOf(key), &r) != nil {
 			return
 		}
-		if err := Open(mustSign(t, KindSyncRequest, key, r), KindSyncRequest, pubOf(key), &again); err != nil || again.Above != r.Above || again.Epoch != r.Epoch {
+		if err := Open(mustSign(t, KindSyncRequest, key, r), KindSyncRequest, pubOf(key), &again); err != nil ||
+			again.Above != r.Above || again.Epoch != r.Epoch {
 			t.Errorf("%+v was opened again as %+v, %v", r, again, err)
 		}
 	})

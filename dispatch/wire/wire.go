@@ -103,7 +103,8 @@ type Step struct {
 	Fail        string          `json:"fail,omitempty"` // if set, the step fails with this text: its template could not be rendered
 }
 
-// Risky marks a step. If the step changes something, its whole order is undone unless the check passes and the agent reaches the bus again.
+// Risky marks a step. If the step changes something, its whole order is undone unless the check passes and the agent
+// reaches the bus again.
 type Risky struct {
 	Timeout int      `json:"timeout"`         // seconds
 	Check   []string `json:"check,omitempty"` // program and arguments
@@ -121,7 +122,8 @@ const (
 	VerbRelease Verb = "release" // put back what the agent found before it managed the resource
 )
 
-// ActionStop is the Action of a VerbRelease that only stops a service. Another step without an action completes the release.
+// ActionStop is the Action of a VerbRelease that only stops a service. Another step without an action completes the
+// release.
 const ActionStop = "stop"
 
 // Origin names the part of an application that a step comes from, as in section 4.4 of the API contract.
@@ -163,7 +165,8 @@ type StepTime struct {
 // MaxStepTimes is for how many steps of an order times are reported.
 const MaxStepTimes = 64
 
-// Result reports the outcomes of an order's steps. The agent repeats the final one until a Receipt contains its Sequence.
+// Result reports the outcomes of an order's steps. The agent repeats the final one until a Receipt contains its
+// Sequence.
 type Result struct {
 	Agent    string       `json:"agent"`
 	Order    string       `json:"order"`
@@ -174,8 +177,8 @@ type Result struct {
 	At       time.Time    `json:"at"`
 }
 
-// Alert reports that a watched resource has drifted, or is compliant again. If it cannot be checked, the only attribute is "error",
-// and Observed says why.
+// Alert reports that a watched resource has drifted, or is compliant again. If it cannot be checked, the only attribute
+// is "error", and Observed says why.
 type Alert struct {
 	Agent      string          `json:"agent"`
 	Sequence   uint64          `json:"sequence"` // the same counter as Result.Sequence
@@ -205,11 +208,12 @@ type Presence struct {
 	Started  time.Time `json:"started"`            // start time of the agent's process
 	Stopping bool      `json:"stopping,omitempty"` // the last heartbeat before a clean stop
 	Journal  string    `json:"journal,omitempty"`  // id of the agent's journal
-	// Connected is when this connection was opened, and Age how long ago that was, by a clock that is never set. Two connections
-	// that are used at the same time belong to two copies of an agent.
+	// Connected is when this connection was opened, and Age how long ago that was, by a clock that is never set. Two
+	// connections that are used at the same time belong to two copies of an agent.
 	Connected time.Time     `json:"connected,omitzero"`
 	Age       time.Duration `json:"age,omitempty"`
-	// Problem says why the agent can neither run orders nor report drift, and what to do: one line of at most MaxProblem bytes.
+	// Problem says why the agent can neither run orders nor report drift, and what to do: one line of at most MaxProblem
+	// bytes.
 	Problem string `json:"problem,omitempty"`
 	// Inventory lets the orchestrator request the native documents that it lacks.
 	Inventory NativeDigests `json:"inventory,omitzero"`

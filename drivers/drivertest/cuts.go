@@ -79,7 +79,8 @@ func (s Subject) life(t T, name string) []drivers.Kind {
 		repeat("clean up", func() error { return cleaner.CleanUp(ctx, c) })
 	}
 	kinds := objects()
-	if i := slices.Index(kinds, drivers.KindMachine); !s.Keeps && (i < 0 || slices.Contains(kinds[i+1:], drivers.KindMachine)) {
+	if i := slices.Index(kinds, drivers.KindMachine); !s.Keeps &&
+		(i < 0 || slices.Contains(kinds[i+1:], drivers.KindMachine)) {
 		t.Errorf("%s: want exactly one machine, got %v", name, kinds)
 	}
 	repeat("destroy", func() error { return s.Driver.Destroy(ctx, c) })

@@ -1,5 +1,6 @@
-// Package drivertest is the suite that every driver passes. It asks a driver what provisioning relies on: that a call which is
-// made again is the same call, that what is destroyed is gone and stays so, and that the power actions lead where they should.
+// Package drivertest is the suite that every driver passes. It asks a driver what provisioning relies on: that a call
+// which is made again is the same call, that what is destroyed is gone and stays so, and that the power actions lead
+// where they should.
 package drivertest
 
 import (
@@ -39,7 +40,12 @@ type Subject struct {
 
 // call returns a call with an instance id that is derived from name.
 func (s Subject) call(name, handle string) drivers.Call {
-	c := drivers.Call{Handle: handle, Epoch: 1, Term: 1, Owner: drivers.Owner{Cluster: "cluster", Organization: "organization"}}
+	c := drivers.Call{
+		Handle: handle,
+		Epoch:  1,
+		Term:   1,
+		Owner:  drivers.Owner{Cluster: "cluster", Organization: "organization"},
+	}
 	if name != "" {
 		c.Key = fmt.Sprintf("%.16X", sha256.Sum256([]byte(s.Salt+name)))
 	}
@@ -120,13 +126,14 @@ func (s Subject) destroyAtEnd(t T, c drivers.Call) {
 // becomes waits for a state of a machine.
 func (s Subject) becomes(t T, key, handle string, want drivers.State) {
 	t.Helper()
-	err := poll.Wait(t.Context(), fmt.Sprintf("machine %s to be %s", key, want), s.Timeout, func(ctx context.Context) (bool, error) {
-		m, err := s.Driver.Status(ctx, s.call(key, handle))
-		if err == nil && m.State != want {
-			err = fmt.Errorf("it is %s", m.State)
-		}
-		return true, err
-	})
+	err := poll.Wait(t.Context(), fmt.Sprintf("machine %s to be %s", key, want),
+		s.Timeout, func(ctx context.Context) (bool, error) {
+			m, err := s.Driver.Status(ctx, s.call(key, handle))
+			if err == nil && m.State != want {
+				err = fmt.Errorf("it is %s", m.State)
+			}
+			return true, err
+		})
 	if err != nil {
 		t.Fatalf("%v", err)
 	}
@@ -167,7 +174,10 @@ func (s Subject) destroy(t T) {
 	if checker, ok := s.Driver.(drivers.Checker); ok {
 		handle, _ = checker.Check(t.Context(), s.call("dt-never-2", ""), s.Spec("h"))
 	}
-	for name, call := range map[string]drivers.Call{"never made": s.call("dt-never", ""), "with a handle": s.call("dt-never-2", handle)} {
+	for name, call := range map[string]drivers.Call{
+		"never made":    s.call("dt-never", ""),
+		"with a handle": s.call("dt-never-2", handle),
+	} {
 		if err := s.Driver.Destroy(t.Context(), call); err != nil {
 			t.Errorf("destroy a machine that was %s: %v", name, err)
 		}
@@ -190,7 +200,8 @@ func (s Subject) destroy(t T) {
 		return
 	}
 	// The call of a leader that was slow must not bring it back.
-	if again, err := s.Driver.Create(t.Context(), s.call("dt-gone", ""), s.Spec("h")); err == nil || !drivers.IsFinal(err) {
+	if again, err := s.Driver.Create(t.Context(), s.call("dt-gone", ""), s.Spec("h")); err == nil ||
+		!drivers.IsFinal(err) {
 		t.Errorf("a late creation of what was destroyed: %+v, %v", again, err)
 	}
 }
@@ -217,7 +228,8 @@ func (s Subject) power(t T, p drivers.Power) {
 		s.becomes(t, "dt-power", m.Handle, step.want)
 	}
 	if c, ok := s.Driver.(drivers.Consoler); ok {
-		if screen, err := c.Console(t.Context(), s.call("dt-power", m.Handle)); err != nil || (screen.Host == "") != (screen.Port == "") {
+		if screen, err := c.Console(t.Context(), s.call("dt-power", m.Handle)); err != nil ||
+			(screen.Host == "") != (screen.Port == "") {
 			t.Errorf("the console: %+v, %v", screen, err)
 		}
 	}
@@ -225,7 +237,8 @@ func (s Subject) power(t T, p drivers.Power) {
 		t.Errorf("an unknown action must fail for good; its error was: %v", err)
 	}
 	if err := p.Power(t.Context(), s.call("dt-none", ""), drivers.Start); !drivers.IsFinal(err) {
-		t.Errorf("start of a machine that does not exist must fail for good (a program prints \"error\"); its error was: %v", err)
+		t.Errorf("start of a machine that does not exist must fail for good (a program prints \"error\"); its error was: %v",
+			err)
 	}
 }
 

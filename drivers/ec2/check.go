@@ -72,9 +72,11 @@ func (s *session) resolve(ctx context.Context) (*launch, error) {
 	l := &launch{options: o}
 	errs := []error{optionsErr}
 	if o.zone != "" && !slices.Contains(zones.Zones, o.zone) {
-		errs = append(errs, drivers.Invalid(keyZone, "%s has no zone %.40q: give one of %.200s", s.at.region, o.zone, strings.Join(zones.Zones, ", ")))
+		errs = append(errs, drivers.Invalid(keyZone, "%s has no zone %.40q: give one of %.200s",
+			s.at.region, o.zone, strings.Join(zones.Zones, ", ")))
 	}
-	if r, err := s.do(ctx, "DescribeInstanceTypes", form{"InstanceType.1": o.instanceType}); err == nil && len(r.Architectures) > 0 {
+	if r, err := s.do(ctx, "DescribeInstanceTypes", form{"InstanceType.1": o.instanceType}); err == nil &&
+		len(r.Architectures) > 0 {
 		l.architectures = r.Architectures
 	} else {
 		errs = append(errs, s.missing(err, keyType, "instance type", o.instanceType))
@@ -122,7 +124,8 @@ func (s *session) vpcOf(ctx context.Context, o options) (string, error) {
 	if o.subnet == "" {
 		r, err := s.do(ctx, "DescribeVpcs", filters("is-default", "true"))
 		if err != nil || len(r.VPCs) == 0 || r.VPCs[0] == "" {
-			return "", cmp.Or(err, drivers.Invalid(keySubnet, "the account has no default VPC in %s: give the id of a subnet", s.at.region))
+			return "", cmp.Or(err,
+				drivers.Invalid(keySubnet, "the account has no default VPC in %s: give the id of a subnet", s.at.region))
 		}
 		return r.VPCs[0], nil
 	}
@@ -143,7 +146,8 @@ func (s *session) bootImage(ctx context.Context, spec drivers.Spec, l *launch) (
 		id = drivers.Text(spec.Distribution.Settings, keyImage)
 	}
 	if !regexp.MustCompile(`^ami-[0-9a-f]{8,32}$`).MatchString(id) {
-		return im, drivers.Invalid(keyImage, "give the host a distribution whose setting has the id of an AMI, like ami-0123456789abcdef0")
+		return im, drivers.Invalid(keyImage,
+			"give the host a distribution whose setting has the id of an AMI, like ami-0123456789abcdef0")
 	}
 	r, err := s.do(ctx, "DescribeImages", form{"ImageId.1": id})
 	if err != nil || len(r.Images) == 0 || s.isNeighbors(r.Images[0]) {
@@ -171,7 +175,8 @@ func (s *session) runRequest(ctx context.Context, spec drivers.Spec) (form, erro
 	disks, diskErr := im.diskParameters(l.gibibytes)
 	data, dataErr := userdata.Render(ctx, spec, im.Tags.get(tagImage) != "")
 	if len(data) > maxUserData {
-		dataErr = drivers.Invalid(userdata.File, "it is rendered to %d bytes, and EC2 takes %d: let an application do the rest", len(data), maxUserData)
+		dataErr = drivers.Invalid(userdata.File,
+			"it is rendered to %d bytes, and EC2 takes %d: let an application do the rest", len(data), maxUserData)
 	}
 	if imageErr != nil {
 		diskErr = nil
@@ -181,9 +186,17 @@ func (s *session) runRequest(ctx context.Context, spec drivers.Spec) (form, erro
 	}
 	s.at.account = cmp.Or(s.at.account, l.account)
 	f := form{
-		"ClientToken": s.Key, "MinCount": "1", "MaxCount": "1", "ImageId": im.ID, "InstanceType": l.instanceType, "KeyName": l.keyPair,
-		"SubnetId": l.subnet, "Placement.AvailabilityZone": l.zone, "UserData": base64.StdEncoding.EncodeToString(data),
-		"MetadataOptions.HttpEndpoint": "enabled", "MetadataOptions.HttpTokens": "required",
+		"ClientToken":                  s.Key,
+		"MinCount":                     "1",
+		"MaxCount":                     "1",
+		"ImageId":                      im.ID,
+		"InstanceType":                 l.instanceType,
+		"KeyName":                      l.keyPair,
+		"SubnetId":                     l.subnet,
+		"Placement.AvailabilityZone":   l.zone,
+		"UserData":                     base64.StdEncoding.EncodeToString(data),
+		"MetadataOptions.HttpEndpoint": "enabled",
+		"MetadataOptions.HttpTokens":   "required",
 	}
 	maps.Copy(f, disks)
 	for n, id := range l.groupIDs {
@@ -198,7 +211,8 @@ func (s *session) runRequest(ctx context.Context, spec drivers.Spec) (form, erro
 	return f, nil
 }
 
-// diskParameters makes all volumes of an image end with their instance, and gives the root volume a size unless that is 0.
+// diskParameters makes all volumes of an image end with their instance, and gives the root volume a size unless that is
+// 0.
 func (im image) diskParameters(gibibytes int) (form, error) {
 	f := form{}
 	n := 0

@@ -41,12 +41,18 @@ type session struct {
 	http     *http.Transport // follows no redirect and uses no proxy
 }
 
-// open returns a session for the region of the call's handle, or else of its settings. It does not contact the platform.
+// open returns a session for the region of the call's handle, or else of its settings. It does not contact the
+// platform.
 func open(c drivers.Call) (*session, error) {
 	s := &session{Call: c, at: parseHandle(c.Handle)}
-	s.keys = aws.Credentials{AccessKeyID: drivers.Text(c.Settings, keyAccess), SecretAccessKey: drivers.Text(c.Settings, keySecret)}
+	s.keys = aws.Credentials{
+		AccessKeyID:     drivers.Text(c.Settings, keyAccess),
+		SecretAccessKey: drivers.Text(c.Settings, keySecret),
+	}
 	var errs [4]error
-	if s.keys.AccessKeyID == "" || strings.ContainsFunc(s.keys.AccessKeyID, func(r rune) bool { return r <= ' ' || r > '~' }) {
+	if s.keys.AccessKeyID == "" || strings.ContainsFunc(s.keys.AccessKeyID, func(r rune) bool {
+		return r <= ' ' || r > '~'
+	}) {
 		errs[0] = drivers.Invalid(keyAccess, "give the id of an access key; the server's own credentials are never used")
 	}
 	if s.keys.SecretAccessKey == "" {
@@ -115,7 +121,8 @@ func (s *session) do(ctx context.Context, action string, f form) (*response, err
 		return nil, drivers.Invalid(keyEndpoint, "%v", err)
 	}
 	req.Header.Set("Content-Type", "application/x-www-form-urlencoded; charset=utf-8")
-	if err := v4.NewSigner().SignHTTP(ctx, s.keys, req, fmt.Sprintf("%x", sha256.Sum256([]byte(body))), "ec2", s.at.region, time.Now()); err != nil {
+	if err := v4.NewSigner().SignHTTP(ctx, s.keys, req, fmt.Sprintf("%x", sha256.Sum256([]byte(body))),
+		"ec2", s.at.region, time.Now()); err != nil {
 		return nil, fmt.Errorf("sign %s: %w", action, err)
 	}
 	resp, err := s.http.RoundTrip(req)
@@ -177,7 +184,8 @@ func (r *countedReader) release() {
 
 // decode returns the response to an action, or the error that it reports.
 func (s *session) decode(action string, status int, data []byte) (*response, error) {
-	if len(data) > maxResponse || bytes.Count(data, []byte("<")) > 20*maxItems || bytes.Count(data, []byte("item")) > 2*maxItems {
+	if len(data) > maxResponse || bytes.Count(data, []byte("<")) > 20*maxItems ||
+		bytes.Count(data, []byte("item")) > 2*maxItems {
 		return nil, drivers.Invalid(s.addressKey(), "the response to %s is too large", action)
 	}
 	var r response
@@ -189,7 +197,8 @@ func (s *session) decode(action string, status int, data []byte) (*response, err
 	case err == nil && failure.Code != "":
 		return nil, classify(action, status, failure)
 	case status >= 500 || status == http.StatusTooManyRequests || (status == http.StatusOK && err != nil):
-		return nil, drivers.Unavailable(s.addressKey(), "%s: the response has the status %d, and is not from EC2", action, status)
+		return nil, drivers.Unavailable(s.addressKey(),
+			"%s: the response has the status %d, and is not from EC2", action, status)
 	}
 	return nil, drivers.Invalid(s.addressKey(), "%s: the response has the status %d, and is not from EC2", action, status)
 }
@@ -218,7 +227,8 @@ func classify(action string, status int, e apiError) error {
 	case is("UnauthorizedOperation", "AccessDenied"):
 		return drivers.Invalid(keyAccess, "its IAM policy must allow ec2:%s: %v", action, e)
 	case status >= 500, status == http.StatusTooManyRequests, is("RequestLimitExceeded", "Throttling", "RequestExpired",
-		"InsufficientInstanceCapacity", "IncorrectInstanceState", "IncorrectState", "IdempotentParameterMismatch", "InvalidAMIName.Duplicate"):
+		"InsufficientInstanceCapacity", "IncorrectInstanceState", "IncorrectState",
+		"IdempotentParameterMismatch", "InvalidAMIName.Duplicate"):
 		return fmt.Errorf("%s: %w", action, e)
 	}
 	return drivers.Final(fmt.Errorf("%s: %w", action, e))

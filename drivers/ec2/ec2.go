@@ -1,5 +1,5 @@
-// Package ec2 creates machines on Amazon EC2 through its query API. It keeps no state: each call finds its instance by tags.
-// DESIGN.md explains how.
+// Package ec2 creates machines on Amazon EC2 through its query API. It keeps no state: each call finds its instance by
+// tags. DESIGN.md explains how.
 package ec2
 
 import (
@@ -55,8 +55,12 @@ func New() *Driver { return &Driver{} }
 // Describe implements drivers.Driver.
 func (*Driver) Describe() drivers.Description {
 	return drivers.Description{
-		Name: "EC2", Text: "instances of Amazon EC2",
-		Connection: keyAccess, EnrollWithin: 15 * time.Minute, StopWithin: 15 * time.Minute, ListEvery: 5 * time.Minute,
+		Name:         "EC2",
+		Text:         "instances of Amazon EC2",
+		Connection:   keyAccess,
+		EnrollWithin: 15 * time.Minute,
+		StopWithin:   15 * time.Minute,
+		ListEvery:    5 * time.Minute,
 		AtCreate:     []string{keyRegion, keyZone, keyType, keyGroups, keyKeyPair, keySubnet, keySpot, keyCapacity},
 		PlatformOnly: []string{keyEndpoint},
 		Lacks:        []drivers.Action{drivers.Pause, drivers.Resume},
@@ -76,12 +80,18 @@ func (*Driver) Defaults() drivers.Defaults {
 		{keyGroups, "Security groups", strconv.Quote(defaultGroup), text, "names or ids, separated by commas"},
 		{keySubnet, "Subnet", `""`, text, "id of a subnet; default: one of the default VPC"},
 		{keyKeyPair, "Key pair", `""`, text, "name of a key pair for ssh"},
-		{keySpot, "Spot instance", `false`, `{"type":"boolean"}`, "cheaper, but it cannot be stopped, and EC2 may terminate it"},
-		{keyCapacity, "Disk size", `null`, `{"type":"integer","minimum":1}`, "in MiB, rounded up to GiB; default: the size of the image"},
+		{keySpot, "Spot instance", `false`, `{"type":"boolean"}`,
+			"cheaper, but it cannot be stopped, and EC2 may terminate it"},
+		{keyCapacity, "Disk size", `null`, `{"type":"integer","minimum":1}`,
+			"in MiB, rounded up to GiB; default: the size of the image"},
 		{keyEndpoint, "Endpoint", `""`, text, "URL of the API; default: that of the region"},
 	} {
 		d.Parameters = append(d.Parameters, model.Parameter{
-			Key: p.key, Name: p.name, Description: p.description, Value: json.RawMessage(p.value), Schema: json.RawMessage(p.schema),
+			Key:         p.key,
+			Name:        p.name,
+			Description: p.description,
+			Value:       json.RawMessage(p.value),
+			Schema:      json.RawMessage(p.schema),
 		})
 	}
 	return d
@@ -127,7 +137,8 @@ func endpointOf(settings map[string]json.RawMessage, region string) (string, err
 		return "https://ec2." + region + ".amazonaws.com/", nil
 	}
 	u, err := url.Parse(text)
-	if err != nil || (u.Scheme != "https" && u.Scheme != "http") || u.Hostname() == "" || u.User != nil || u.RawQuery != "" {
+	if err != nil || (u.Scheme != "https" && u.Scheme != "http") ||
+		u.Hostname() == "" || u.User != nil || u.RawQuery != "" {
 		return "", drivers.Invalid(keyEndpoint, "give a URL like https://ec2.eu-west-1.amazonaws.com, or none")
 	}
 	u.Path = cmp.Or(u.Path, "/")
@@ -145,7 +156,12 @@ type options struct {
 // parseOptions returns all errors at once.
 func parseOptions(settings map[string]json.RawMessage) (options, error) {
 	text := func(key string) string { return drivers.Text(settings, key) }
-	o := options{instanceType: cmp.Or(text(keyType), defaultType), zone: text(keyZone), subnet: text(keySubnet), keyPair: text(keyKeyPair)}
+	o := options{
+		instanceType: cmp.Or(text(keyType), defaultType),
+		zone:         text(keyZone),
+		subnet:       text(keySubnet),
+		keyPair:      text(keyKeyPair),
+	}
 	var errs []error
 	if json.Unmarshal(settings[keyGroups], &o.groups) != nil || len(o.groups) == 0 {
 		o.groups = strings.Split(cmp.Or(text(keyGroups), defaultGroup), ",")

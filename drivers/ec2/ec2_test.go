@@ -15,8 +15,14 @@ import (
 
 // callWith returns a call with keys, a region, and pairs of key and value.
 func callWith(pairs ...string) drivers.Call {
-	c := drivers.Call{Key: "K", Owner: drivers.Owner{Organization: "acme"}, Reach: drivers.Reach{Local: true}, Settings: map[string]json.RawMessage{}}
-	for pairs = append([]string{keyAccess, "AKIA", keySecret, "secret", keyRegion, "eu-west-1"}, pairs...); len(pairs) > 1; pairs = pairs[2:] {
+	c := drivers.Call{
+		Key:      "K",
+		Owner:    drivers.Owner{Organization: "acme"},
+		Reach:    drivers.Reach{Local: true},
+		Settings: map[string]json.RawMessage{},
+	}
+	for pairs = append([]string{keyAccess, "AKIA", keySecret, "secret", keyRegion, "eu-west-1"},
+		pairs...); len(pairs) > 1; pairs = pairs[2:] {
 		c.Settings[pairs[0]] = model.ToJSON(pairs[1])
 	}
 	return c
@@ -27,7 +33,8 @@ func TestSettingsThatAreWrongByThemselvesAreNamed(t *testing.T) {
 	t.Setenv("AWS_SECRET_ACCESS_KEY", "of-the-node")
 	for _, pair := range [][]string{
 		{keyAccess, ""}, {keyAccess, "a\nb"}, {keySecret, ""}, {keyRegion, "eu-west-1.example.org/"}, {keyRegion, "Europe"},
-		{keyZone, "us-east-1a"}, {keyZone, "a"}, {keyEndpoint, "file:///etc/passwd"}, {keyEndpoint, "https://u:p@example.org"},
+		{keyZone, "us-east-1a"}, {keyZone, "a"}, {keyEndpoint, "file:///etc/passwd"},
+		{keyEndpoint, "https://u:p@example.org"},
 	} {
 		if got := New().Test(t.Context(), callWith(pair...)); len(got) != 1 || got[0].Setting != pair[0] || got[0].Temporary {
 			t.Errorf("%q: %v", pair, got)
@@ -38,8 +45,10 @@ func TestSettingsThatAreWrongByThemselvesAreNamed(t *testing.T) {
 func TestEndpointFollowsFromTheZone(t *testing.T) {
 	t.Parallel()
 	for zone, want := range map[string]string{
-		"eu-west-1a": "eu-west-1.amazonaws.com", "us-gov-west-1b": "us-gov-west-1.amazonaws.com",
-		"us-west-2-lax-1a": "us-west-2.amazonaws.com", "cn-north-1a": "cn-north-1.amazonaws.com.cn",
+		"eu-west-1a":       "eu-west-1.amazonaws.com",
+		"us-gov-west-1b":   "us-gov-west-1.amazonaws.com",
+		"us-west-2-lax-1a": "us-west-2.amazonaws.com",
+		"cn-north-1a":      "cn-north-1.amazonaws.com.cn",
 	} {
 		if s, err := open(callWith(keyRegion, "", keyZone, zone)); err != nil || s.endpoint != "https://ec2."+want+"/" {
 			t.Errorf("%s: %s, %v", zone, s.endpoint, err)
@@ -74,7 +83,8 @@ func TestHostileEndpointNeverMakesAMachineGone(t *testing.T) {
 		call := callWith(keyEndpoint, server.URL)
 		call.Memory = limits.NewShares(64 << 20)
 		_, err := New().Status(t.Context(), call)
-		if text := fmt.Sprint(err); !strings.Contains(text, c.want) || strings.Contains(text, "private") || drivers.IsFinal(err) != c.final {
+		if text := fmt.Sprint(err); !strings.Contains(text, c.want) ||
+			strings.Contains(text, "private") || drivers.IsFinal(err) != c.final {
 			t.Errorf("%d %.50s: %v", c.status, c.body, err)
 		}
 		if left := call.Memory.Left("acme"); left != 64<<20 {
@@ -92,7 +102,8 @@ func TestConsoleOutputIsNotRepeated(t *testing.T) {
 	}
 	window := func(from, to int) string { return strings.Join(lines[from:to], "") }
 	for _, c := range [][3]string{
-		{"", "a", "a"}, {"a", "a", ""}, {"a", "aa", "a"}, {window(0, 400), window(100, 500), window(400, 500)}, {window(0, 400), "new boot", "new boot"},
+		{"", "a", "a"}, {"a", "a", ""}, {"a", "aa", "a"}, {window(0, 400), window(100, 500), window(400, 500)},
+		{window(0, 400), "new boot", "new boot"},
 	} {
 		if got := string(unseen([]byte(c[0]), []byte(c[1]))); got != c[2] {
 			t.Errorf("got %.40q, want %.40q", got, c[2])

@@ -49,8 +49,13 @@ func (s *session) discover(ctx context.Context) (all []drivers.Found, err error)
 			m := s.machine(i)
 			users[cut(i.Image)]++
 			all = append(all, drivers.Found{
-				Kind: drivers.KindMachine, ID: cut(i.ID), Name: i.Tags.get(tagName), Key: i.Tags.get(tagInstance), Owner: i.Tags.owner(),
-				Handle: m.Handle, State: m.State,
+				Kind:   drivers.KindMachine,
+				ID:     cut(i.ID),
+				Name:   i.Tags.get(tagName),
+				Key:    i.Tags.get(tagInstance),
+				Owner:  i.Tags.owner(),
+				Handle: m.Handle,
+				State:  m.State,
 			})
 		}
 	})
@@ -59,7 +64,13 @@ func (s *session) discover(ctx context.Context) (all []drivers.Found, err error)
 	}
 	err = s.each(ctx, "DescribeImages", form{"Owner.1": "self"}, func(r *response) {
 		for _, im := range r.Images {
-			f := drivers.Found{Kind: drivers.KindImage, ID: cut(im.ID), Name: cut(im.Name), Owner: im.Tags.owner(), Overlays: users[im.ID]}
+			f := drivers.Found{
+				Kind:     drivers.KindImage,
+				ID:       cut(im.ID),
+				Name:     cut(im.Name),
+				Owner:    im.Tags.owner(),
+				Overlays: users[im.ID],
+			}
 			for _, d := range im.Disks {
 				f.Size += int64(d.GiB) << 30
 			}
@@ -75,7 +86,13 @@ func (d *Driver) Images(ctx context.Context, c drivers.Call) ([]model.Image, err
 	images := []model.Image{}
 	for _, f := range all {
 		if f.Kind == drivers.KindImage && (f.Owner.Organization == "" || f.Owner.Organization == c.Owner.Organization) {
-			images = append(images, model.Image{ID: f.ID, Name: f.Name, Settings: []model.Setting{}, Size: f.Size, Overlays: f.Overlays})
+			images = append(images, model.Image{
+				ID:       f.ID,
+				Name:     f.Name,
+				Settings: []model.Setting{},
+				Size:     f.Size,
+				Overlays: f.Overlays,
+			})
 		}
 	}
 	return images, err
@@ -107,11 +124,13 @@ func (*Driver) CreateImage(ctx context.Context, c drivers.Call, want model.Image
 				continue
 			case n < 0: // it is not listed yet
 			case r.Images[n].Tags.get(tagImage) != request:
-				return nil, drivers.Final(fmt.Errorf("the account has an image named %q in %s: give another name", want.Name, s.at.region))
+				return nil, drivers.Final(fmt.Errorf("the account has an image named %q in %s: give another name",
+					want.Name, s.at.region))
 			case r.Images[n].State == "available":
 				return nil, nil
 			case r.Images[n].State != "pending":
-				return nil, drivers.Final(fmt.Errorf("the image is %.40s: %.300s; muster platform clean deletes it", r.Images[n].State, r.Images[n].Reason))
+				return nil, drivers.Final(fmt.Errorf("the image is %.40s: %.300s; muster platform clean deletes it",
+					r.Images[n].State, r.Images[n].Reason))
 			default:
 				s.Report(drivers.StepImage, "EC2 is copying the disks")
 			}
@@ -172,7 +191,8 @@ func (s *session) deleteImage(ctx context.Context, id string) error {
 		if d.Snapshot == "" {
 			continue
 		}
-		if _, err := s.do(ctx, "DeleteSnapshot", form{"SnapshotId": d.Snapshot}); err != nil && codeOf(err) != "InvalidSnapshot.NotFound" {
+		if _, err := s.do(ctx, "DeleteSnapshot", form{"SnapshotId": d.Snapshot}); err != nil &&
+			codeOf(err) != "InvalidSnapshot.NotFound" {
 			return fmt.Errorf("the image is deleted, but its snapshot %.40s is left: %w", d.Snapshot, err)
 		}
 	}

@@ -46,10 +46,18 @@ func (i instance) terminated() bool { return i.State == "shutting-down" || i.Sta
 
 // machine converts an instance. One that is stopping still counts as running.
 func (s *session) machine(i instance) drivers.Machine {
-	m := drivers.Machine{Handle: handle{s.at.region, cut(i.account), cut(i.ID)}.String(), State: drivers.Running, Properties: map[string]string{
-		"ec2.instanceId": cut(i.ID), "ec2.availabilityZone": cut(i.Zone), launchedProperty: cut(i.Launched),
-		"publicDnsName": cut(i.DNSName), "publicIp": cut(i.PublicIP), "ip.eth0": cut(i.PrivateIP),
-	}}
+	m := drivers.Machine{
+		Handle: handle{s.at.region, cut(i.account), cut(i.ID)}.String(),
+		State:  drivers.Running,
+		Properties: map[string]string{
+			"ec2.instanceId":       cut(i.ID),
+			"ec2.availabilityZone": cut(i.Zone),
+			launchedProperty:       cut(i.Launched),
+			"publicDnsName":        cut(i.DNSName),
+			"publicIp":             cut(i.PublicIP),
+			"ip.eth0":              cut(i.PrivateIP),
+		},
+	}
 	switch {
 	case i.terminated():
 		m.State = drivers.Gone
@@ -63,8 +71,8 @@ func (s *session) machine(i instance) drivers.Machine {
 	return m
 }
 
-// find returns the instances with the call's key and organization, also terminated ones. The first is the machine. It returns none
-// only if the keys are those of the machine's account.
+// find returns the instances with the call's key and organization, also terminated ones. The first is the machine. It
+// returns none only if the keys are those of the machine's account.
 func (s *session) find(ctx context.Context) ([]instance, error) {
 	if s.Key == "" {
 		return nil, drivers.Final(errors.New("the call names no machine"))
@@ -81,17 +89,22 @@ func (s *session) find(ctx context.Context) ([]instance, error) {
 	if len(all) == 0 {
 		return nil, s.checkAccount(ctx)
 	}
-	if i := all[0]; !i.terminated() && (i.Tags.get(tagInstance) != s.Key || i.Tags.get(tagOrganization) != s.Owner.Organization) {
-		return nil, drivers.Final(fmt.Errorf("the tags of %.40s were changed: give it %s=%s and %s=%s again, or run muster machine forget",
-			i.ID, tagInstance, s.Key, tagOrganization, s.Owner.Organization))
+	if i := all[0]; !i.terminated() &&
+		(i.Tags.get(tagInstance) != s.Key || i.Tags.get(tagOrganization) != s.Owner.Organization) {
+		return nil, drivers.Final(
+			fmt.Errorf("the tags of %.40s were changed: give it %s=%s and %s=%s again, or run muster machine forget",
+				i.ID, tagInstance, s.Key, tagOrganization, s.Owner.Organization))
 	}
-	if n := slices.IndexFunc(all, func(i instance) bool { return i.ID == s.at.id || (s.at.id == "" && !i.terminated()) }); n > 0 {
+	if n := slices.IndexFunc(all, func(i instance) bool {
+		return i.ID == s.at.id || (s.at.id == "" && !i.terminated())
+	}); n > 0 {
 		all[0], all[n] = all[n], all[0]
 	}
 	return all, nil
 }
 
-// checkAccount returns an error if the keys are of another account than the handle. Every VPC has a security group, which names its owner.
+// checkAccount returns an error if the keys are of another account than the handle. Every VPC has a security group,
+// which names its owner.
 func (s *session) checkAccount(ctx context.Context) error {
 	if s.at.account == "" {
 		return nil
@@ -108,7 +121,8 @@ func (s *session) checkAccount(ctx context.Context) error {
 			break
 		}
 	}
-	return drivers.Invalid(keyAccess, "the machine is in the account %s, and these keys see nothing of that account in %s", s.at.account, s.at.region)
+	return drivers.Invalid(keyAccess, "the machine is in the account %s, and these keys see nothing of that account in %s",
+		s.at.account, s.at.region)
 }
 
 // notYetVisible returns a temporary error while EC2 may have an instance that it does not list.
@@ -119,7 +133,8 @@ func (s *session) notYetVisible(since time.Time) error {
 	if age := time.Since(since); age > visibleWithin || age < -visibleWithin {
 		return nil
 	}
-	return fmt.Errorf("EC2 lists no instance for the machine, but may take until %s to list a new one", since.Add(visibleWithin).UTC().Format("15:04:05 MST"))
+	return fmt.Errorf("EC2 lists no instance for the machine, but may take until %s to list a new one",
+		since.Add(visibleWithin).UTC().Format("15:04:05 MST"))
 }
 
 // existing returns the instance of a machine that must exist.
@@ -145,9 +160,11 @@ func (*Driver) Create(ctx context.Context, c drivers.Call, spec drivers.Spec) (d
 		case err != nil && codeOf(err) != "IdempotentInstanceTerminated":
 			return m, err
 		case len(all) == 0:
-			return drivers.Machine{State: drivers.Gone}, drivers.Final(errors.New("the instance was terminated: provision the host for a new one"))
+			return drivers.Machine{State: drivers.Gone},
+				drivers.Final(errors.New("the instance was terminated: provision the host for a new one"))
 		case all[0].terminated():
-			return s.machine(all[0]), drivers.Final(fmt.Errorf("the instance was terminated (%s): provision the host for a new one", cut(all[0].Reason)))
+			return s.machine(all[0]),
+				drivers.Final(fmt.Errorf("the instance was terminated (%s): provision the host for a new one", cut(all[0].Reason)))
 		}
 		m = s.machine(all[0])
 		if m.State == drivers.Stopped { // provisioning was restarted
@@ -214,7 +231,10 @@ func (*Driver) Destroy(ctx context.Context, c drivers.Call) error {
 // Power implements drivers.Power.
 func (*Driver) Power(ctx context.Context, c drivers.Call, a drivers.Action) error {
 	action, known := map[drivers.Action]string{
-		drivers.Start: "StartInstances", drivers.Stop: "StopInstances", drivers.Off: "StopInstances", drivers.Reboot: "RebootInstances",
+		drivers.Start:  "StartInstances",
+		drivers.Stop:   "StopInstances",
+		drivers.Off:    "StopInstances",
+		drivers.Reboot: "RebootInstances",
 	}[a]
 	if !known {
 		return drivers.Final(fmt.Errorf("EC2 does not have the action %s", a))
@@ -234,8 +254,8 @@ func (*Driver) Power(ctx context.Context, c drivers.Call, a drivers.Action) erro
 	return err
 }
 
-// Output implements drivers.Outputter. EC2 returns the last 64 KiB each time, so what was written before is left out. It ends with
-// ctx, or with an error before the first output.
+// Output implements drivers.Outputter. EC2 returns the last 64 KiB each time, so what was written before is left out.
+// It ends with ctx, or with an error before the first output.
 func (*Driver) Output(ctx context.Context, c drivers.Call, w io.Writer) error {
 	_, err := with(c, func(s *session) (*response, error) {
 		i, err := s.existing(ctx)

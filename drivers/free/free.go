@@ -1,5 +1,5 @@
-// Package free is the driver of machines that somebody else made: a server in a rack, a machine rented by hand. It makes
-// nothing. Provisioning waits until the agent on that machine enrolls with the token that is the machine's own.
+// Package free is the driver of machines that somebody else made: a server in a rack, a machine rented by hand. It
+// makes nothing. Provisioning waits until the agent on that machine enrolls with the token that is the machine's own.
 package free
 
 import (

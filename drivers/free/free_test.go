@@ -10,8 +10,9 @@ import (
 
 func TestFree(t *testing.T) {
 	drivertest.Run(t, drivertest.Subject{
-		Driver: free.Driver{}, Keeps: true,
-		Spec: func(host string) drivers.Spec { return drivers.Spec{Host: host, Token: "secret"} },
+		Driver: free.Driver{},
+		Keeps:  true,
+		Spec:   func(host string) drivers.Spec { return drivers.Spec{Host: host, Token: "secret"} },
 	})
 	if d := (free.Driver{}).Describe(); d.EnrollWithin != 0 {
 		t.Errorf("a machine that is made by hand gets %s only", d.EnrollWithin)

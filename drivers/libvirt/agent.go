@@ -36,7 +36,8 @@ func (d AgentDriver) Defaults() drivers.Defaults {
 	return all
 }
 
-// locateAgent sets the endpoint from the handle's URL. Of that only the driver and the path count: the agent chooses the socket.
+// locateAgent sets the endpoint from the handle's URL. Of that only the driver and the path count: the agent chooses
+// the socket.
 func (s *session) locateAgent() error {
 	a := s.call.Agent
 	if a.Problem != "" {
@@ -44,7 +45,8 @@ func (s *session) locateAgent() error {
 	}
 	e, err := parseEndpoint(s.handle.URL)
 	if err != nil {
-		return drivers.Invalid(model.AgentHostKey, "the agent reports the hypervisor %.100q, which is no URL like qemu:///system", s.handle.URL)
+		return drivers.Invalid(model.AgentHostKey,
+			"the agent reports the hypervisor %.100q, which is no URL like qemu:///system", s.handle.URL)
 	}
 	s.endpoint = endpoint{driver: e.driver, path: e.path, transport: viaAgent, host: a.Host}
 	return nil

@@ -38,7 +38,8 @@ func TestUnfinishedPacketsCountAgainstTheMemoryOfTheirOrganization(t *testing.T)
 	defer cancel()
 	wg.Go(func() { _, _ = connect(ctx, call) })
 	poll.Until(t, "the first packet to be counted", func() bool { return memory.Left("eve") == 0 })
-	if _, err := connect(ctx, call); err == nil || !strings.Contains(err.Error(), "more at once") || memory.Left("other") != maxPacket {
+	if _, err := connect(ctx, call); err == nil || !strings.Contains(err.Error(), "more at once") ||
+		memory.Left("other") != maxPacket {
 		t.Errorf("the second connection: %v; %d bytes are left to others", err, memory.Left("other"))
 	}
 	cancel()

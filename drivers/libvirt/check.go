@@ -42,7 +42,8 @@ func (*Driver) Check(ctx context.Context, c drivers.Call, spec drivers.Spec) (st
 	defer s.close()
 	p.session = s
 	storageErr := p.checkStorage(ctx) // sets the pool
-	if all := drivers.Findings(settingsErr, storageErr, p.checkDomain(ctx), p.checkMemory(p.memory), p.checkMAC()); len(all) > 0 {
+	if all := drivers.Findings(settingsErr, storageErr, p.checkDomain(ctx),
+		p.checkMemory(p.memory), p.checkMAC()); len(all) > 0 {
 		return "", all
 	}
 	return s.handle.String(), nil
@@ -80,7 +81,8 @@ func (p *plan) checkStorage(ctx context.Context) (poolErr error) {
 		needed += base.allocation
 	}
 	if poolErr == nil && p.pool.free < needed {
-		errs = append(errs, drivers.Invalid(keyPool, "the pool %q is full: it has %d MiB free, and the machine needs %d; free some space or name another pool",
+		errs = append(errs, drivers.Invalid(keyPool,
+			"the pool %q is full: it has %d MiB free, and the machine needs %d; free some space or name another pool",
 			p.handle.Pool, p.pool.free>>20, mebibytes(needed)))
 	}
 	return errors.Join(errs...)
@@ -97,10 +99,14 @@ func (p *plan) checkDomain(ctx context.Context) error {
 	switch {
 	case p.endpoint.driver == driverLXC && (p.kernel != "" || (p.image == "" && p.usesDisk(doc))):
 		err = drivers.Invalid(keyImage, "a container needs a distribution with this setting, and runs no installer")
-	case p.endpoint.driver == driverQEMU && p.image == "" && p.kernel == "" && p.usesDisk(doc) && len(doc.Devices.Disks) == 1 && doc.OS.Kernel == "":
-		err = drivers.Invalid(keyImage, "the machine has nothing to boot: give the host a distribution with this setting, or with %s and %s", keyKernel, keyInitrd)
+	case p.endpoint.driver == driverQEMU && p.image == "" && p.kernel == "" && p.usesDisk(doc) &&
+		len(doc.Devices.Disks) == 1 && doc.OS.Kernel == "":
+		err = drivers.Invalid(keyImage,
+			"the machine has nothing to boot: give the host a distribution with this setting, or with %s and %s",
+			keyKernel, keyInitrd)
 	case p.endpoint.driver == driverLXC && p.usesDisk(doc) && len(p.pool.path(p.disk())) > maxLoopPath:
-		err = drivers.Invalid(keyPool, "containers need a pool whose path has at most %d characters", maxLoopPath-1-len(p.disk()))
+		err = drivers.Invalid(keyPool, "containers need a pool whose path has at most %d characters",
+			maxLoopPath-1-len(p.disk()))
 	case p.usesSeed():
 		_, err = p.seed(ctx)
 	}
@@ -116,7 +122,8 @@ func (p *plan) checkMAC() error {
 	err := p.eachDomain(func(d *domain) {
 		for _, card := range d.doc.Devices.Interfaces {
 			if card.MAC != nil && card.MAC.Address == p.mac && d.ref.UUID != p.id {
-				inUse = drivers.Invalid(keyMAC, "%s is in use by another machine on the hypervisor: give another address, or none", p.mac)
+				inUse = drivers.Invalid(keyMAC,
+					"%s is in use by another machine on the hypervisor: give another address, or none", p.mac)
 			}
 		}
 	})

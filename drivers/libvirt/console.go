@@ -50,7 +50,9 @@ func (*Driver) Output(ctx context.Context, c drivers.Call, w io.Writer) error {
 		if len(d.doc.Devices.Consoles) == 0 || s.endpoint.driver == driverTest {
 			return drivers.Final(errors.New("the machine has no serial console"))
 		}
-		return wrap("read the console", s.receive(w, func(w io.Writer) error { return s.rpc.DomainOpenConsole(d.ref, nil, w, 0) }))
+		return wrap("read the console", s.receive(w, func(w io.Writer) error {
+			return s.rpc.DomainOpenConsole(d.ref, nil, w, 0)
+		}))
 	})
 }
 
@@ -89,7 +91,8 @@ func toPNG(data []byte) []byte {
 	}
 	var width, height uint16
 	pixels := bytes.NewBuffer(data)
-	if _, err := fmt.Fscanf(pixels, "P6\n%d %d\n255\n", &width, &height); err != nil || int64(pixels.Len()) != 3*int64(width)*int64(height) {
+	if _, err := fmt.Fscanf(pixels, "P6\n%d %d\n255\n", &width, &height); err != nil ||
+		int64(pixels.Len()) != 3*int64(width)*int64(height) {
 		return nil
 	}
 	picture := image.NewRGBA(image.Rect(0, 0, int(width), int(height)))
@@ -135,7 +138,9 @@ func dialVNC(ctx context.Context, c drivers.Call) (net.Conn, error) {
 	case port == "" || s.endpoint.driver != driverQEMU:
 		return nil, drivers.Final(errors.New("the machine has no VNC server: read its console"))
 	case dial == nil && ip.IsLoopback():
-		return nil, drivers.Invalid(keyURL, "VNC listens on %s of the hypervisor, and TLS cannot forward it: use qemu+ssh, or another address in %s", host, domainFile)
+		return nil, drivers.Invalid(keyURL,
+			"VNC listens on %s of the hypervisor, and TLS cannot forward it: use qemu+ssh, or another address in %s",
+			host, domainFile)
 	case dial == nil && ip.IsUnspecified():
 		dial = c.Reach.DialContext
 		host = s.endpoint.host

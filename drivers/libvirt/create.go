@@ -223,7 +223,8 @@ func (p *plan) launch(ctx context.Context, mode string, earlier *domain) (m driv
 // busWarning returns a remark if all addresses of the bus are on the loopback, which a machine does not share.
 func busWarning(bus []string) string {
 	for _, address := range bus {
-		if u, err := url.Parse(address); err == nil && u.Hostname() != "localhost" && !net.ParseIP(u.Hostname()).IsLoopback() {
+		if u, err := url.Parse(address); err == nil && u.Hostname() != "localhost" &&
+			!net.ParseIP(u.Hostname()).IsLoopback() {
 			return ""
 		}
 	}
@@ -277,7 +278,8 @@ func (d *Driver) followInstaller(ctx context.Context, p *plan, dom *domain) (dri
 	case reason == virt.DomainShutoffShutdown:
 		return p.launch(ctx, modeInstalled, dom)
 	case reason == virt.DomainShutoffDestroyed || reason == virt.DomainShutoffCrashed:
-		return drivers.Machine{}, drivers.Final(errors.New("the machine was turned off during its installation: provision it again"))
+		return drivers.Machine{},
+			drivers.Final(errors.New("the machine was turned off during its installation: provision it again"))
 	}
 	return p.launch(ctx, modeInstall, dom)
 }

@@ -95,7 +95,8 @@ func (s *session) checkDiskUnused(p *pool, own *domain) error {
 	})
 	for _, v := range volumes {
 		if slices.Contains(names, path.Base(v.backing)) {
-			return errDiskInUse("the volume "+v.path+", which is based on it", "delete that volume, or make it independent with qemu-img rebase -b ''")
+			return errDiskInUse("the volume "+v.path+", which is based on it",
+				"delete that volume, or make it independent with qemu-img rebase -b ''")
 		}
 	}
 	if err != nil || s.endpoint.driver != driverQEMU || (own != nil && own.active()) {
@@ -104,7 +105,8 @@ func (s *session) checkDiskUnused(p *pool, own *domain) error {
 	return s.checkUnlocked(disks[0])
 }
 
-// checkOtherDomains returns an error if the XML of another domain mentions one of the volumes: as a disk, a base or anything else.
+// checkOtherDomains returns an error if the XML of another domain mentions one of the volumes: as a disk, a base or
+// anything else.
 func (s *session) checkOtherDomains(volumes []string) error {
 	id, _ := uuidOf(s.call.Key) // the names of the volumes have it
 	all, _, err := s.rpc.ConnectListAllDomains(1, 0)
@@ -120,22 +122,24 @@ func (s *session) checkOtherDomains(volumes []string) error {
 	return wrap("list the domains", err)
 }
 
-// checkUnlocked returns an error if a process has the disk open, also on another hypervisor that shares the pool. libvirt does not
-// show QEMU's lock, but growing the disk by 0 bytes needs it.
+// checkUnlocked returns an error if a process has the disk open, also on another hypervisor that shares the pool.
+// libvirt does not show QEMU's lock, but growing the disk by 0 bytes needs it.
 func (s *session) checkUnlocked(disk virt.StorageVol) error {
 	var head bytes.Buffer
 	err := s.receive(writerFunc(func(data []byte) (int, error) {
 		return head.Write(data[:min(len(data), qcow2Header-head.Len())])
 	}), func(w io.Writer) error { return s.rpc.StorageVolDownload(disk, w, 0, qcow2Header, 0) })
 	// A guest can give a raw disk a header that names any file of the hypervisor, which qemu-img would then resize.
-	if err == nil && head.Len() == qcow2Header && bytes.HasPrefix(head.Bytes(), []byte("QFI\xfb")) && !hasDataFile(head.Bytes()) {
+	if err == nil && head.Len() == qcow2Header && bytes.HasPrefix(head.Bytes(), []byte("QFI\xfb")) &&
+		!hasDataFile(head.Bytes()) {
 		err = s.rpc.StorageVolResize(disk, 0, virt.StorageVolResizeDelta)
 	}
 	switch {
 	case !refused(err):
 		return wrap("test the lock of the disk", err)
 	case strings.Contains(err.Error(), "another process using the image"):
-		return errDiskInUse("another process", "if the machine was migrated, destroy it on its new hypervisor, or keep it with muster machine forget")
+		return errDiskInUse("another process",
+			"if the machine was migrated, destroy it on its new hypervisor, or keep it with muster machine forget")
 	}
 	return nil
 }
@@ -174,7 +178,9 @@ func (p *pool) parts(prefixes ...string) ([]virt.StorageVol, error) {
 	all, err := p.list(namePrefix + p.s.call.Key + ".")
 	return slices.DeleteFunc(all, func(v virt.StorageVol) bool {
 		n, ours := parseVolumeName(v.Name)
-		return !ours || !p.s.owns(n) || !slices.ContainsFunc(prefixes, func(prefix string) bool { return strings.HasPrefix(n.part, prefix) })
+		return !ours || !p.s.owns(n) || !slices.ContainsFunc(prefixes, func(prefix string) bool {
+			return strings.HasPrefix(n.part, prefix)
+		})
 	}), err
 }
 
@@ -198,7 +204,9 @@ func (p *pool) emptyDir(name string) error {
 // expireMarkers deletes old markers of destroyed machines. What it misses is left for a later call.
 func (p *pool) expireMarkers(now time.Time) {
 	all, _ := p.list(namePrefix)
-	all = slices.DeleteFunc(all, func(v virt.StorageVol) bool { return !isGoneMarker(v.Name) || v.Name == goneMarker(p.s.call.Key) })
+	all = slices.DeleteFunc(all, func(v virt.StorageVol) bool {
+		return !isGoneMarker(v.Name) || v.Name == goneMarker(p.s.call.Key)
+	})
 	for _, i := range rand.Perm(len(all))[:min(len(all), markerSample)] {
 		if v, _ := p.s.getVolume(all[i]); v != nil && olderThan(v.modified, now.Add(-markerLifetime)) {
 			_ = p.delete(v.ref.Name)

@@ -16,7 +16,8 @@ import (
 // incomplete is the name under which Discover lists an image that is not usable yet.
 const incomplete = "(incomplete)"
 
-// Discover implements drivers.Discoverer. It lists all domains, the volumes of the pool, and Muster's volumes in other pools.
+// Discover implements drivers.Discoverer. It lists all domains, the volumes of the pool, and Muster's volumes in other
+// pools.
 func (*Driver) Discover(ctx context.Context, c drivers.Call) ([]drivers.Found, error) {
 	s, err := connect(ctx, c)
 	if err != nil {
@@ -54,7 +55,11 @@ func (s *session) discover() (found []drivers.Found, err error) {
 	}
 	for _, v := range volumes {
 		f := drivers.Found{
-			Kind: drivers.KindDisk, ID: v.ref.Name, Name: v.ref.Name, Size: int64(v.allocation), Overlays: overlays[v.path],
+			Kind:       drivers.KindDisk,
+			ID:         v.ref.Name,
+			Name:       v.ref.Name,
+			Size:       int64(v.allocation),
+			Overlays:   overlays[v.path],
 			Properties: map[string]string{"pool": v.ref.Pool, "path": v.path},
 		}
 		if v.ref.Pool != s.handle.Pool {
@@ -83,8 +88,11 @@ func (s *session) discover() (found []drivers.Found, err error) {
 
 func (s *session) foundMachine(d *domain) drivers.Found {
 	f := drivers.Found{
-		Kind: drivers.KindMachine, ID: formatUUID(d.ref.UUID), Name: d.doc.Name,
-		Key: d.meta.Instance, Owner: drivers.Owner{Cluster: d.meta.Cluster, Organization: d.meta.Organization},
+		Kind:  drivers.KindMachine,
+		ID:    formatUUID(d.ref.UUID),
+		Name:  d.doc.Name,
+		Key:   d.meta.Instance,
+		Owner: drivers.Owner{Cluster: d.meta.Cluster, Organization: d.meta.Organization},
 	}
 	f.State, _ = d.status()
 	if f.Key != "" {
@@ -163,7 +171,8 @@ func (s *session) deleteImage(name string) error {
 	}
 	for _, f := range found {
 		if f.ID == name && f.Overlays > 0 {
-			return drivers.Final(fmt.Errorf("the image %s is in use (disks: %d): destroy those machines first", f.Name, f.Overlays))
+			return drivers.Final(fmt.Errorf("the image %s is in use (disks: %d): destroy those machines first",
+				f.Name, f.Overlays))
 		}
 	}
 	if err := p.deleteAll(name + okInfix); err != nil {

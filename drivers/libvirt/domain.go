@@ -23,8 +23,9 @@ const (
 
 var (
 	errNoDomain = drivers.Final(errors.New("the machine does not exist on the platform"))
-	errForeign  = drivers.Final(errors.New("the domain with the machine's UUID lacks Muster's metadata for this machine, so Muster leaves it alone: " +
-		"restore the metadata or delete the domain with virsh"))
+	errForeign  = drivers.Final(errors.New(
+		"the domain with the machine's UUID lacks Muster's metadata for this machine, so Muster leaves it alone: " +
+			"restore the metadata or delete the domain with virsh"))
 )
 
 // metadata is Muster's element in a domain's XML.
@@ -46,8 +47,9 @@ type metadata struct {
 // element returns the XML. libvirt needs a namespace prefix, which encoding/xml does not write.
 func (m metadata) element() string {
 	escape := html.EscapeString
-	return fmt.Sprintf(`<muster:machine xmlns:muster="urn:muster:libvirt" instance="%s" cluster="%s" organization="%s" pool="%s" volumes="%s" mode="%s" retries="%d"`+
-		` memory="%d" cpus="%d" image="%s" imageSize="%d" imageTime="%s"/>`,
+	return fmt.Sprintf(
+		`<muster:machine xmlns:muster="urn:muster:libvirt" instance="%s" cluster="%s" organization="%s" pool="%s" volumes="%s" mode="%s" retries="%d"`+
+			` memory="%d" cpus="%d" image="%s" imageSize="%d" imageTime="%s"/>`,
 		m.Instance, escape(m.Cluster), escape(m.Organization), escape(m.Pool), escape(m.Volumes), escape(m.Mode), m.Retries,
 		m.Memory, m.CPUs, escape(m.Image), m.ImageSize, escape(m.ImageTime))
 }

@@ -42,8 +42,12 @@ func (s *session) open(ctx context.Context, d download, offset uint64) (*http.Re
 		request.Header.Set("Range", fmt.Sprintf("bytes=%d-", offset))
 	}
 	client := http.Client{Transport: &http.Transport{
-		DialContext: s.call.Reach.DialContext, DisableKeepAlives: true, DisableCompression: true,
-		TLSHandshakeTimeout: connectTimeout, ResponseHeaderTimeout: connectTimeout, MaxResponseHeaderBytes: 64 << 10,
+		DialContext:            s.call.Reach.DialContext,
+		DisableKeepAlives:      true,
+		DisableCompression:     true,
+		TLSHandshakeTimeout:    connectTimeout,
+		ResponseHeaderTimeout:  connectTimeout,
+		MaxResponseHeaderBytes: 64 << 10,
 	}}
 	response, err := client.Do(request)
 	fail := drivers.Unavailable
@@ -51,16 +55,19 @@ func (s *session) open(ctx context.Context, d download, offset uint64) (*http.Re
 		if drivers.IsFinal(err) {
 			fail = drivers.Invalid
 		}
-		return nil, fail(d.setting, "%s cannot be downloaded: %v", publicURL(d.url), errors.Unwrap(err)) // err quotes the whole URL
+		// err quotes the whole URL
+		return nil, fail(d.setting, "%s cannot be downloaded: %v", publicURL(d.url), errors.Unwrap(err))
 	}
 	switch code := response.StatusCode; {
-	case code == http.StatusOK, offset > 0 && (code == http.StatusPartialContent || code == http.StatusRequestedRangeNotSatisfiable):
+	case code == http.StatusOK,
+		offset > 0 && (code == http.StatusPartialContent || code == http.StatusRequestedRangeNotSatisfiable):
 		return response, nil
 	case code < 500 && code != http.StatusTooManyRequests && code != http.StatusRequestTimeout:
 		fail = drivers.Invalid
 	}
 	response.Body.Close()
-	return nil, fail(d.setting, "%s answers %d %s", publicURL(d.url), response.StatusCode, http.StatusText(response.StatusCode))
+	return nil, fail(d.setting, "%s answers %d %s", publicURL(d.url),
+		response.StatusCode, http.StatusText(response.StatusCode))
 }
 
 // probe returns the size of a download, or 0 if its server does not say.
@@ -218,11 +225,13 @@ func (p *plan) verify(v *volume, label string) (head []byte, err error) {
 		head = append(head, data[:min(len(data), 512-len(head))]...)
 		return len(data), nil
 	})
-	if err := p.rpc.StorageVolDownload(v.ref, io.MultiWriter(sum, keepHead, p.progress("verifying image "+label, 0, size)), 0, 0, 0); err != nil {
+	if err := p.rpc.StorageVolDownload(v.ref, io.MultiWriter(sum, keepHead, p.progress("verifying image "+label, 0, size)),
+		0, 0, 0); err != nil {
 		return nil, wrap("verify the image", err)
 	}
 	if actual := hex.EncodeToString(sum.Sum(nil)); actual != p.checksum {
-		return nil, drivers.Invalid(keyChecksum, "the image %s has another checksum, %s:%s: compare both with the publisher's", label, p.algorithm, actual)
+		return nil, drivers.Invalid(keyChecksum,
+			"the image %s has another checksum, %s:%s: compare both with the publisher's", label, p.algorithm, actual)
 	}
 	p.call.Report(drivers.StepImage, "verified image "+label)
 	return head, nil
@@ -239,7 +248,8 @@ func checkFormat(v *volume, head []byte) error {
 	case v.format == formatRaw:
 		return nil
 	case v.format != formatQCOW2 || len(head) < qcow2Header:
-		return drivers.Invalid(keyImage, "the file has the format %s: give an image in the format qcow2 or raw", strings.ToUpper(v.format))
+		return drivers.Invalid(keyImage, "the file has the format %s: give an image in the format qcow2 or raw",
+			strings.ToUpper(v.format))
 	case v.backing != "" || hasDataFile(head):
 		return drivers.Invalid(keyImage, "the image refers to another file: make it complete with qemu-img convert")
 	}

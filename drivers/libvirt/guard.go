@@ -43,11 +43,13 @@ const (
 	procFindPoolByPath     = 391
 )
 
-// maxReceived bounds the bytes of all replies and events of a connection, which callers may collect. Streams do not count.
+// maxReceived bounds the bytes of all replies and events of a connection, which callers may collect. Streams do not
+// count.
 const maxReceived = 64 << 20
 
 // guard passes on only those packets that the one running call expects. A tenant chooses the peer, and go-libvirt
-// trusts it: it panics on a short packet, allocates lists and strings of any announced length, and deadlocks on a second reply.
+// trusts it: it panics on a short packet, allocates lists and strings of any announced length, and deadlocks on a
+// second reply.
 type guard struct {
 	net.Conn
 	unread   []byte
@@ -108,13 +110,14 @@ func (g *guard) Read(p []byte) (int, error) {
 	return n, nil
 }
 
-// next returns the next packet, or nil. It counts the packet before it allocates it. Replies stay counted until the connection ends,
-// since callers collect them.
+// next returns the next packet, or nil. It counts the packet before it allocates it. Replies stay counted until the
+// connection ends, since callers collect them.
 func (g *guard) next() []byte {
 	g.memory.give(g.passing)
 	g.passing = 0
 	var size [4]byte
-	if _, err := io.ReadFull(g.Conn, size[:]); err != nil || !g.memory.take(int(min(binary.BigEndian.Uint32(size[:]), maxPacket))) {
+	if _, err := io.ReadFull(g.Conn, size[:]); err != nil ||
+		!g.memory.take(int(min(binary.BigEndian.Uint32(size[:]), maxPacket))) {
 		return nil
 	}
 	packet := readPacket(io.MultiReader(bytes.NewReader(size[:]), g.Conn))
@@ -163,7 +166,8 @@ func (g *guard) admit(packet []byte) []byte {
 
 // admitStream is admit for a call that has a stream.
 func (g *guard) admitStream(h socket.Header, packet []byte) (admitted []byte) {
-	// Data can overtake the reply, but go-libvirt takes the first packet for the reply. It ignores the content, so an empty one stands in.
+	// Data can overtake the reply, but go-libvirt takes the first packet for the reply. It ignores the content, so an
+	// empty one stands in.
 	if g.expected.Type == socket.Reply {
 		admitted = emptyPacket(g.expected)
 		g.expected.Type = socket.Stream
@@ -192,7 +196,8 @@ func (g *guard) admitStream(h socket.Header, packet []byte) (admitted []byte) {
 }
 
 func emptyPacket(h socket.Header) []byte {
-	packet, _ := binary.Append(binary.BigEndian.AppendUint32(nil, headerSize), binary.BigEndian, h) // a header has a fixed size
+	// A header has a fixed size.
+	packet, _ := binary.Append(binary.BigEndian.AppendUint32(nil, headerSize), binary.BigEndian, h)
 	return packet
 }
 
@@ -232,7 +237,8 @@ func (x *xdrScanner) reply(procedure uint32) {
 		}
 	}
 	switch procedure {
-	case procCreateDomain, procDefineDomain, procDomainXML, procFindNetwork, procCreatePool, procFindPool, procFindPoolByPath,
+	case procCreateDomain, procDefineDomain, procDomainXML, procFindNetwork,
+		procCreatePool, procFindPool, procFindPoolByPath,
 		procPoolXML, procVolumeXML, procCapabilities:
 		x.text()
 	case procCreateVolume, procFindVolume, procCloneVolume:

@@ -31,7 +31,8 @@ func (p *plan) usesSeed() bool {
 func (p *plan) handOver(ctx context.Context, doc *libvirtxml.Domain) error {
 	if !p.usesSeed() {
 		return p.pool.addCredentials(doc, p.part(partEnroll), map[string]string{
-			"muster.token": p.spec.Token, "muster.bus": strings.Join(p.spec.Bus, " "),
+			"muster.token": p.spec.Token,
+			"muster.bus":   strings.Join(p.spec.Bus, " "),
 		})
 	}
 	image, err := p.seed(ctx)
@@ -61,7 +62,10 @@ func (p *pool) addCredentials(doc *libvirtxml.Domain, prefix string, credentials
 	if p.s.endpoint.driver != driverLXC {
 		firmware := &libvirtxml.DomainSysInfoFWCfg{}
 		for _, name := range names {
-			firmware.Entry = append(firmware.Entry, libvirtxml.DomainSysInfoEntry{Name: "opt/io.systemd.credentials/" + name, File: p.path(prefix + "-" + name)})
+			firmware.Entry = append(firmware.Entry, libvirtxml.DomainSysInfoEntry{
+				Name: "opt/io.systemd.credentials/" + name,
+				File: p.path(prefix + "-" + name),
+			})
 		}
 		doc.SysInfo = append(doc.SysInfo, libvirtxml.DomainSysInfo{FWCfg: firmware})
 		return write(p, prefix+"-")
@@ -80,14 +84,20 @@ func (p *pool) addCredentials(doc *libvirtxml.Domain, prefix string, credentials
 
 // seed returns a disk for the data source NoCloud of cloud-init.
 func (p *plan) seed(ctx context.Context) ([]byte, error) {
-	meta, _ := json.Marshal(map[string]string{"instance-id": p.call.Key, "local-hostname": model.Hostname(p.spec.Host)}) // strings always encode
+	// strings always encode
+	meta, _ := json.Marshal(map[string]string{"instance-id": p.call.Key, "local-hostname": model.Hostname(p.spec.Host)})
 	// The token also reaches an agent in the image if the user data does not mention it. A script is not merged with
 	// the user's configuration, so no key of that replaces it.
-	vendor := "#!/bin/sh\n[ -x /usr/bin/muster-agent ] && [ ! -e /etc/muster-agent/agent.yaml ] || exit 0\nmkdir -p /etc/muster-agent\n" +
+	vendor := "#!/bin/sh\n[ -x /usr/bin/muster-agent ] && [ ! -e /etc/muster-agent/agent.yaml ] || exit 0\n" +
+		"mkdir -p /etc/muster-agent\n" +
 		"umask 077\ncat >/etc/muster-agent/token <<'END'\n" + p.spec.Token + "\nEND\n" +
 		"cat >/etc/muster-agent/agent.yaml <<'END'\nbus: [\"" + strings.Join(p.spec.Bus, `", "`) + "\"]\nEND\n" +
 		"systemctl --no-block start muster-agent\n"
-	files := map[string][]byte{"meta-data": meta, "vendor-data": []byte(vendor), userDataFile: []byte("#cloud-config\n{}\n")}
+	files := map[string][]byte{
+		"meta-data":   meta,
+		"vendor-data": []byte(vendor),
+		userDataFile:  []byte("#cloud-config\n{}\n"),
+	}
 	if p.spec.Agentless {
 		delete(files, "vendor-data")
 	}
@@ -153,8 +163,8 @@ func (*Driver) CleanUp(ctx context.Context, c drivers.Call) error {
 	return s.deleteToken(p, d)
 }
 
-// deleteToken deletes the volumes of the token. It only empties them while the machine runs or its memory is saved: libvirt needs
-// the files to restore or migrate it. d may be nil.
+// deleteToken deletes the volumes of the token. It only empties them while the machine runs or its memory is saved:
+// libvirt needs the files to restore or migrate it. d may be nil.
 func (s *session) deleteToken(p *pool, d *domain) error {
 	if d == nil {
 		return p.deleteParts(partEnroll+"-", partSeed)
@@ -201,7 +211,11 @@ func (s *session) detachToken(p *pool, d *domain) error {
 	doc.SysInfo = slices.DeleteFunc(doc.SysInfo, func(info libvirtxml.DomainSysInfo) bool {
 		return info.FWCfg != nil && len(info.FWCfg.Entry) > 0 && isCredential(info.FWCfg.Entry[0].File)
 	})
-	doc.Devices.Filesystems = slices.DeleteFunc(doc.Devices.Filesystems, func(f libvirtxml.DomainFilesystem) bool { return isCredential(mountPath(f)) })
-	doc.Devices.Disks = slices.DeleteFunc(doc.Devices.Disks, func(disk libvirtxml.DomainDisk) bool { return diskPath(disk) == p.path(s.part(partSeed)) })
+	doc.Devices.Filesystems = slices.DeleteFunc(doc.Devices.Filesystems, func(f libvirtxml.DomainFilesystem) bool {
+		return isCredential(mountPath(f))
+	})
+	doc.Devices.Disks = slices.DeleteFunc(doc.Devices.Disks, func(disk libvirtxml.DomainDisk) bool {
+		return diskPath(disk) == p.path(s.part(partSeed))
+	})
 	return wrap("define the domain without its token", s.define(doc))
 }

@@ -27,13 +27,20 @@ const (
 func (d *Driver) Images(ctx context.Context, c drivers.Call) (images []model.Image, err error) {
 	found, err := d.Discover(ctx, c)
 	for _, f := range found {
-		if f.Kind != drivers.KindImage || f.Name == incomplete || (f.Owner != (drivers.Owner{}) && f.Owner.Organization != c.Owner.Organization) {
+		if f.Kind != drivers.KindImage || f.Name == incomplete ||
+			(f.Owner != (drivers.Owner{}) && f.Owner.Organization != c.Owner.Organization) {
 			continue
 		}
 		if strings.Contains(f.ID, "@") {
 			f.ID = f.Properties["path"]
 		}
-		images = append(images, model.Image{ID: f.ID, Name: f.Name, Size: f.Size, Overlays: f.Overlays, Settings: []model.Setting{}})
+		images = append(images, model.Image{
+			ID:       f.ID,
+			Name:     f.Name,
+			Size:     f.Size,
+			Overlays: f.Overlays,
+			Settings: []model.Setting{},
+		})
 	}
 	return images, err
 }
@@ -109,11 +116,14 @@ func (s *session) copyDisk(ctx context.Context, p *pool, d *domain, name string)
 		if err := p.touch(s.part(partHalted)); err != nil {
 			return err
 		}
-		if err := s.during(drivers.StepImage, "shutting the machine down", haltTimeout, func() error { return s.halt(ctx, d) }); err != nil {
+		if err := s.during(drivers.StepImage, "shutting the machine down", haltTimeout,
+			func() error { return s.halt(ctx, d) }); err != nil {
 			return err
 		}
 	}
-	copyErr := s.during(drivers.StepImage, "copying the disk", cloneTimeout, func() error { return p.clone(name, disk.format, disk) })
+	copyErr := s.during(drivers.StepImage, "copying the disk", cloneTimeout, func() error {
+		return p.clone(name, disk.format, disk)
+	})
 	if refused(copyErr) && !hasCode(copyErr, virt.ErrOperationInvalid) { // that code means that an earlier copy still runs
 		copyErr = drivers.Final(copyErr)
 	} else if copyErr != nil {
@@ -173,7 +183,9 @@ func (s *session) reset(ctx context.Context, p *pool, d *domain, image string) e
 		for range events {
 		}
 	}()
-	helper, err := own.startDomain(func() (virt.Domain, error) { return own.rpc.DomainCreateXML(text, virt.DomainStartAutodestroy) })
+	helper, err := own.startDomain(func() (virt.Domain, error) {
+		return own.rpc.DomainCreateXML(text, virt.DomainStartAutodestroy)
+	})
 	if refused(err) {
 		return drivers.Final(fmt.Errorf("boot the image: %s", explain(err)))
 	} else if err != nil {
@@ -188,7 +200,8 @@ func (s *session) reset(ctx context.Context, p *pool, d *domain, image string) e
 		}
 	}
 	if errors.Is(ctx.Err(), context.DeadlineExceeded) {
-		return drivers.Final(errors.New("the image did not remove its identity: it needs the agent's package and systemd 252 or later"))
+		return drivers.Final(
+			errors.New("the image did not remove its identity: it needs the agent's package and systemd 252 or later"))
 	}
 	return errors.New("the connection to the hypervisor was lost")
 }
@@ -200,10 +213,17 @@ func (s *session) resetDomain(p *pool, d *domain, image string) (string, error) 
 		return "", wrap("read the domain", err)
 	}
 	doc := &libvirtxml.Domain{
-		Type: original.Type, Name: namePrefix + "reset-" + digest(rand.Text()), Memory: original.Memory, OS: original.OS, CPU: original.CPU, Features: original.Features,
+		Type:     original.Type,
+		Name:     namePrefix + "reset-" + digest(rand.Text()),
+		Memory:   original.Memory,
+		OS:       original.OS,
+		CPU:      original.CPU,
+		Features: original.Features,
 		Devices: &libvirtxml.DomainDeviceList{
-			Emulator: original.Devices.Emulator, Controllers: original.Devices.Controllers, Videos: original.Devices.Videos,
-			Consoles: []libvirtxml.DomainConsole{{Source: &libvirtxml.DomainChardevSource{Pty: &libvirtxml.DomainChardevSourcePty{}}}},
+			Emulator:    original.Devices.Emulator,
+			Controllers: original.Devices.Controllers,
+			Videos:      original.Devices.Videos,
+			Consoles:    []libvirtxml.DomainConsole{{Source: &libvirtxml.DomainChardevSource{Pty: &libvirtxml.DomainChardevSourcePty{}}}},
 		},
 		VCPU: original.VCPU,
 	}

@@ -39,10 +39,16 @@ func New() *Driver { return &Driver{now: time.Now, copying: map[string]time.Time
 // Describe implements drivers.Driver.
 func (*Driver) Describe() drivers.Description {
 	return drivers.Description{
-		Name: "libvirt", Text: "virtual machines (KVM, QEMU) and containers (LXC) on a hypervisor with libvirt",
-		Connection: keyURL, EnrollWithin: 15 * time.Minute, InstallWithin: 90 * time.Minute, StopWithin: 5 * time.Minute,
-		AtStart:  []string{keyMemory, keyCPUs, keyAutostart},
-		AtCreate: []string{keyURL, keyPool, keyNetwork, keyBridge, keyType, keyHandover, keyCapacity, keyArch, keyFirmware, keyMAC},
+		Name:          "libvirt",
+		Text:          "virtual machines (KVM, QEMU) and containers (LXC) on a hypervisor with libvirt",
+		Connection:    keyURL,
+		EnrollWithin:  15 * time.Minute,
+		InstallWithin: 90 * time.Minute,
+		StopWithin:    5 * time.Minute,
+		AtStart:       []string{keyMemory, keyCPUs, keyAutostart},
+		AtCreate: []string{
+			keyURL, keyPool, keyNetwork, keyBridge, keyType, keyHandover, keyCapacity, keyArch, keyFirmware, keyMAC,
+		},
 	}
 }
 
@@ -107,7 +113,8 @@ func explain(err error) string {
 	case strings.Contains(text, "KVM") || strings.Contains(text, "'kvm'"):
 		return text + "; on a hypervisor without KVM, set " + keyType + " to qemu"
 	case strings.Contains(lower, "permission denied"):
-		return text + "; check that the permissions of the pool's directory admit QEMU's user, and look for denials of AppArmor or SELinux"
+		return text + "; check that the permissions of the pool's directory admit QEMU's user, " +
+			"and look for denials of AppArmor or SELinux"
 	case strings.Contains(lower, "filesystem type") || strings.Contains(lower, "failed to mount device"):
 		return text + "; the image of a container is one file system without partitions"
 	}

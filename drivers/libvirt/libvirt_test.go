@@ -71,7 +71,8 @@ func TestWrongSettingIsNamed(t *testing.T) {
 		{keyMAC, "01:00:00:00:00:01", "vm_mac: give a unicast"},
 		{keyBridge, "br0'/><disk", "vm_bridge: give a name"},
 	} {
-		if got := fmt.Sprint(New().Test(t.Context(), callWith(c.key, c.value))); !strings.Contains(got, c.want) || strings.Contains(got, "hunter2") {
+		if got := fmt.Sprint(New().Test(t.Context(), callWith(c.key, c.value))); !strings.Contains(got, c.want) ||
+			strings.Contains(got, "hunter2") {
 			t.Errorf("%s = %s: %s", c.key, c.value, got)
 		}
 	}
@@ -79,7 +80,8 @@ func TestWrongSettingIsNamed(t *testing.T) {
 
 func TestDownloadsAreLimitedPerOrganizationAndNode(t *testing.T) {
 	d := New()
-	if got := fmt.Sprint(d.beginCopy("a"), d.beginCopy("a"), d.beginCopy("b"), d.beginCopy("c")); got != "true false true false" {
+	if got := fmt.Sprint(d.beginCopy("a"), d.beginCopy("a"), d.beginCopy("b"),
+		d.beginCopy("c")); got != "true false true false" {
 		t.Error(got)
 	}
 	d.endCopy("a")
@@ -129,7 +131,8 @@ func TestHostileFakeDaemonOnlyFailsTheCall(t *testing.T) {
 		"huge list":    authReply(1<<31 - 1),
 		"many replies": bytes.Repeat(authReply(0), 100),
 	} {
-		if found := New().Test(t.Context(), fakeDaemon(t, func() []byte { return answer })); len(found) != 1 || !found[0].Temporary {
+		if found := New().Test(t.Context(), fakeDaemon(t, func() []byte { return answer })); len(found) != 1 ||
+			!found[0].Temporary {
 			t.Errorf("%s: %v", name, found)
 		}
 	}
@@ -170,8 +173,12 @@ func TestStreamOfFakeDaemonMayOvertakeItsReply(t *testing.T) {
 		procedure uint32
 		receive   func(*virt.Libvirt, io.Writer) error
 	}{
-		{"console", procOpenConsole, func(l *virt.Libvirt, w io.Writer) error { return l.DomainOpenConsole(virt.Domain{}, nil, w, 0) }},
-		{"volume", procDownload, func(l *virt.Libvirt, w io.Writer) error { return l.StorageVolDownload(virt.StorageVol{}, w, 0, 0, 0) }},
+		{"console", procOpenConsole, func(l *virt.Libvirt, w io.Writer) error {
+			return l.DomainOpenConsole(virt.Domain{}, nil, w, 0)
+		}},
+		{"volume", procDownload, func(l *virt.Libvirt, w io.Writer) error {
+			return l.StorageVolDownload(virt.StorageVol{}, w, 0, 0, 0)
+		}},
 		{"screenshot", procScreenshot, func(l *virt.Libvirt, w io.Writer) error {
 			_, _ = l.DomainScreenshot(virt.Domain{}, w, 0, 0) // always fails to decode its result
 			return nil
@@ -204,13 +211,14 @@ func TestStreamOfFakeDaemonMayOvertakeItsReply(t *testing.T) {
 	}
 }
 
-// streamingDaemon answers each call. That of procedure also gets a stream of three packets, some of them before the reply.
-// It counts the streams that the client finishes; one that does so before the reply blocks both sides.
+// streamingDaemon answers each call. That of procedure also gets a stream of three packets, some of them before the
+// reply. It counts the streams that the client finishes; one that does so before the reply blocks both sides.
 func streamingDaemon(conn net.Conn, procedure uint32, before int, finished *atomic.Int32) {
 	for call := readPacket(conn); call != nil; call = readPacket(conn) {
 		h := parseHeader(call)
 		packet := func(kind, status uint32, payload string) []byte {
-			return append(words(headerSize+uint32(len(payload)), remoteProgram, 1, h.Procedure, kind, uint32(h.Serial), status), payload...)
+			return append(words(headerSize+uint32(len(payload)), remoteProgram, 1, h.Procedure, kind, uint32(h.Serial), status),
+				payload...)
 		}
 		packets := [][]byte{packet(socket.Reply, socket.StatusOK, string(words(0)))}
 		if h.Type == socket.Stream && h.Status == socket.StatusOK {
@@ -225,7 +233,11 @@ func streamingDaemon(conn net.Conn, procedure uint32, before int, finished *atom
 }
 
 func TestHugeXMLIsRefused(t *testing.T) {
-	for _, devices := range []string{"<disk>" + strings.Repeat("<backingStore>", 1000), strings.Repeat("<disk/>", maxXMLElements), strings.Repeat(" ", maxXMLBytes)} {
+	for _, devices := range []string{
+		"<disk>" + strings.Repeat("<backingStore>", 1000),
+		strings.Repeat("<disk/>", maxXMLElements),
+		strings.Repeat(" ", maxXMLBytes),
+	} {
 		if _, err := parseDomain("<domain><devices>" + devices); err == nil || !strings.Contains(err.Error(), "too large") {
 			t.Errorf("%.30q: %v", devices, err)
 		}
@@ -246,7 +258,8 @@ func TestInstallerSettingsReachNeitherXMLNorOtherMachines(t *testing.T) {
 		{keyInitrd, other + "credentials.d/muster.token", false},
 		{keyInitrd, "/pool/&#109;uster-", false},
 	} {
-		_, err := newPlan(drivers.Call{Key: key}, drivers.Spec{Distribution: &drivers.Distribution{Settings: callWith(c.key, c.value).Settings}})
+		_, err := newPlan(drivers.Call{Key: key},
+			drivers.Spec{Distribution: &drivers.Distribution{Settings: callWith(c.key, c.value).Settings}})
 		if (err == nil) != c.valid {
 			t.Errorf("%s = %s: %v", c.key, c.value, err)
 		}
@@ -290,10 +303,12 @@ func FuzzPackets(f *testing.F) {
 	})
 }
 
-// FuzzStream checks that go-libvirt gets one reply, then data, and nothing after the end. Any further packet would block it for ever.
+// FuzzStream checks that go-libvirt gets one reply, then data, and nothing after the end. Any further packet would
+// block it for ever.
 func FuzzStream(f *testing.F) {
 	packet := func(kind, status uint32, payload ...uint32) []byte {
-		return append(words(headerSize+4*uint32(len(payload)), remoteProgram, 1, procDownload, kind, 1, status), words(payload...)...)
+		return append(words(headerSize+4*uint32(len(payload)), remoteProgram, 1, procDownload, kind, 1, status),
+			words(payload...)...)
 	}
 	reply := packet(socket.Reply, socket.StatusOK)
 	finished := packet(socket.Stream, socket.StatusOK)

@@ -43,13 +43,17 @@ func newPlan(c drivers.Call, spec drivers.Spec) (*plan, error) {
 		err = errors.Join(err, pathErr)
 	}
 	if spec.Agentless && src.kernel == "" && target.endpoint.driver == driverLXC {
-		err = errors.Join(err, drivers.Invalid(model.ProvisionAgent, "a container gets no user data, so it cannot report done: use a virtual machine, or an image with the agent"))
+		err = errors.Join(err, drivers.Invalid(model.ProvisionAgent,
+			"a container gets no user data, so it cannot report done: use a virtual machine, or an image with the agent"))
 	} else if spec.Agentless && src.kernel == "" && o.handover == "firmware" {
-		err = errors.Join(err, drivers.Invalid(keyHandover, "a machine without an agent needs its user data: give auto or seed"))
+		err = errors.Join(err,
+			drivers.Invalid(keyHandover, "a machine without an agent needs its user data: give auto or seed"))
 	}
 	// Root in a container is root on the hypervisor.
-	if own, _ := parseEndpoint(cmp.Or(c.Connection, defaultURL)); c.Handle == "" && c.Agent == nil && target.endpoint.driver == driverLXC && own.driver != driverLXC {
-		err = errors.Join(err, drivers.Invalid(keyURL, "only a platform or an organization may ask for containers: create a platform with this URL"))
+	if own, _ := parseEndpoint(cmp.Or(c.Connection, defaultURL)); c.Handle == "" && c.Agent == nil &&
+		target.endpoint.driver == driverLXC && own.driver != driverLXC {
+		err = errors.Join(err, drivers.Invalid(keyURL,
+			"only a platform or an organization may ask for containers: create a platform with this URL"))
 	}
 	return p, err
 }
@@ -75,10 +79,16 @@ func (p *plan) forcedType() string {
 
 func (p *plan) render(ctx context.Context, of drivers.FileOf, name, mode string) ([]byte, error) {
 	vars := map[string]any{
-		"_mode": mode, "_libvirt_uuid": formatUUID(p.id), "_path": p.pool.path(p.disk()),
-		"_network": cmp.Or(p.settings.text(keyNetwork), "default"),
-		keyMemory:  p.memory, keyCPUs: p.cpus, keyCapacity: cmp.Or(p.capacity, defaultCapacity),
-		keyArch: p.arch, keyMAC: p.mac, keyFirmware: p.firmware,
+		"_mode":         mode,
+		"_libvirt_uuid": formatUUID(p.id),
+		"_path":         p.pool.path(p.disk()),
+		"_network":      cmp.Or(p.settings.text(keyNetwork), "default"),
+		keyMemory:       p.memory,
+		keyCPUs:         p.cpus,
+		keyCapacity:     cmp.Or(p.capacity, defaultCapacity),
+		keyArch:         p.arch,
+		keyMAC:          p.mac,
+		keyFirmware:     p.firmware,
 	}
 	vars["_type"] = nil
 	if p.forcedType() != "" { // nil replaces the value of previews
@@ -133,8 +143,15 @@ func (p *plan) renderDomain(ctx context.Context, mode string) (*libvirtxml.Domai
 // metadata returns the metadata of the domain. earlier is its present definition, or nil.
 func (p *plan) metadata(mode string, earlier *domain) (metadata, error) {
 	m := metadata{
-		Instance: p.call.Key, Cluster: p.call.Owner.Cluster, Organization: p.call.Owner.Organization,
-		Pool: p.handle.Pool, Volumes: p.handle.Owner, Mode: mode, Retries: p.spec.Retries, Memory: p.memory, CPUs: p.cpus,
+		Instance:     p.call.Key,
+		Cluster:      p.call.Owner.Cluster,
+		Organization: p.call.Owner.Organization,
+		Pool:         p.handle.Pool,
+		Volumes:      p.handle.Owner,
+		Mode:         mode,
+		Retries:      p.spec.Retries,
+		Memory:       p.memory,
+		CPUs:         p.cpus,
 	}
 	if earlier != nil {
 		m.Image = earlier.meta.Image
@@ -163,7 +180,8 @@ func (p *plan) fitToHypervisor(doc *libvirtxml.Domain) error {
 	if p.endpoint.driver != driverQEMU {
 		return nil
 	}
-	text, err := p.rpc.ConnectGetDomainCapabilities(optional(doc.Devices.Emulator), optional(doc.OS.Type.Arch), optional(doc.OS.Type.Machine), optional(doc.Type), 0)
+	text, err := p.rpc.ConnectGetDomainCapabilities(optional(doc.Devices.Emulator), optional(doc.OS.Type.Arch),
+		optional(doc.OS.Type.Machine), optional(doc.Type), 0)
 	switch {
 	case err == nil:
 		return fitToCapabilities(doc, text)
@@ -173,21 +191,25 @@ func (p *plan) fitToHypervisor(doc *libvirtxml.Domain) error {
 		doc.Devices.Emulator = ""
 		return p.fitToHypervisor(doc)
 	}
-	return drivers.Invalid(keyType, "the hypervisor cannot run type '%s' with %s %s: %s", doc.Type, keyArch, doc.OS.Type.Arch, explain(err))
+	return drivers.Invalid(keyType, "the hypervisor cannot run type '%s' with %s %s: %s",
+		doc.Type, keyArch, doc.OS.Type.Arch, explain(err))
 }
 
-// fitToCapabilities checks the number of processors. An emulated machine gets the best processor, since current systems do not
-// start on QEMU's default one.
+// fitToCapabilities checks the number of processors. An emulated machine gets the best processor, since current systems
+// do not start on QEMU's default one.
 func fitToCapabilities(doc *libvirtxml.Domain, text string) error {
 	caps := &libvirtxml.DomainCaps{VCPU: &libvirtxml.DomainCapsVCPU{}, CPU: &libvirtxml.DomainCapsCPU{}}
 	if err := parseXML(text, caps); err != nil {
 		return wrap("read the hypervisor's capabilities", err)
 	}
 	const best = "maximum" // since libvirt 7.1
-	if cpu := cmp.Or(doc.CPU, &libvirtxml.DomainCPU{}); doc.Type == driverQEMU && cpu.Model == nil && slices.Contains([]string{"", "host-passthrough", best}, cpu.Mode) {
+	if cpu := cmp.Or(doc.CPU, &libvirtxml.DomainCPU{}); doc.Type == driverQEMU && cpu.Model == nil &&
+		slices.Contains([]string{"", "host-passthrough", best}, cpu.Mode) {
 		doc.CPU = cpu
 		cpu.Mode = ""
-		if slices.ContainsFunc(caps.CPU.Modes, func(m libvirtxml.DomainCapsCPUMode) bool { return m.Name == best && m.Supported == "yes" }) {
+		if slices.ContainsFunc(caps.CPU.Modes, func(m libvirtxml.DomainCapsCPUMode) bool {
+			return m.Name == best && m.Supported == "yes"
+		}) {
 			cpu.Mode = best
 		}
 	}
@@ -246,7 +268,10 @@ func (p *plan) renderDisk(ctx context.Context, base *volume) (*libvirtxml.Storag
 	if doc.Target.Format.Type != formatQCOW2 {
 		return nil, drivers.Invalid(diskFile, "a disk on top of an image needs the format qcow2")
 	}
-	doc.BackingStore = &libvirtxml.StorageVolumeBackingStore{Path: base.path, Format: &libvirtxml.StorageVolumeTargetFormat{Type: base.format}}
+	doc.BackingStore = &libvirtxml.StorageVolumeBackingStore{
+		Path:   base.path,
+		Format: &libvirtxml.StorageVolumeTargetFormat{Type: base.format},
+	}
 	return doc, nil
 }
 

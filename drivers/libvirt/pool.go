@@ -42,7 +42,8 @@ func (s *session) findPool() (*pool, error) {
 	ref, err := s.rpc.StoragePoolLookupByName(s.handle.Pool)
 	if hasCode(err, virt.ErrNoStoragePool) || isTemporaryPool(s.handle.Pool) { // that would open another call's directory
 		return nil, drivers.Invalid(keyPool, "the pool %q does not exist: name another, or create it with: "+
-			"virsh pool-define-as %[1]s dir --target /var/lib/libvirt/images; virsh pool-start %[1]s; virsh pool-autostart %[1]s", s.handle.Pool)
+			"virsh pool-define-as %[1]s dir --target /var/lib/libvirt/images; virsh pool-start %[1]s; "+
+			"virsh pool-autostart %[1]s", s.handle.Pool)
 	}
 	if err != nil {
 		return nil, wrap("find the pool", err)
@@ -70,7 +71,8 @@ func (p *pool) load() error {
 		return wrap("read the pool", err)
 	}
 	if !slices.Contains([]string{"dir", "fs", "netfs"}, doc.Type) || doc.Target == nil {
-		return drivers.Invalid(keyPool, "the pool %q has the type %s: name one of type dir, fs or netfs", p.ref.Name, doc.Type)
+		return drivers.Invalid(keyPool, "the pool %q has the type %s: name one of type dir, fs or netfs",
+			p.ref.Name, doc.Type)
 	}
 	state, _, _, free, err := p.s.rpc.StoragePoolGetInfo(p.ref)
 	p.dir = doc.Target.Path
@@ -92,7 +94,8 @@ func (p *pool) refresh() error {
 func (s *session) inDir(dir string, use func(*pool) error) (err error) {
 	for range 10 {
 		err = s.inDirOnce(dir, use)
-		if !hasCode(err, virt.ErrNoStoragePool) && !hasCode(err, virt.ErrOperationInvalid) && !hasCode(err, virt.ErrOperationFailed) {
+		if !hasCode(err, virt.ErrNoStoragePool) && !hasCode(err, virt.ErrOperationInvalid) &&
+			!hasCode(err, virt.ErrOperationFailed) {
 			break
 		}
 	}
@@ -109,7 +112,11 @@ func (s *session) inDirOnce(dir string, use func(*pool) error) error {
 	ref, err := s.rpc.StoragePoolLookupByTargetPath(dir)
 	if refused(err) {
 		var text string
-		if text, err = (&libvirtxml.StoragePool{Type: "dir", Name: name, Target: &libvirtxml.StoragePoolTarget{Path: dir}}).Marshal(); err == nil {
+		if text, err = (&libvirtxml.StoragePool{
+			Type:   "dir",
+			Name:   name,
+			Target: &libvirtxml.StoragePoolTarget{Path: dir},
+		}).Marshal(); err == nil {
 			ref, err = s.rpc.StoragePoolCreateXML(text, 0)
 		}
 	}
@@ -174,15 +181,22 @@ func (s *session) getVolume(ref virt.StorageVol) (*volume, error) {
 		return nil, wrap("read the volume "+ref.Name, err)
 	}
 	return &volume{
-		ref: ref, path: doc.Target.Path, format: doc.Target.Format.Type, backing: doc.BackingStore.Path,
-		capacity: doc.Capacity.Value, allocation: doc.Allocation.Value, modified: doc.Target.Timestamps.Mtime,
+		ref:        ref,
+		path:       doc.Target.Path,
+		format:     doc.Target.Format.Type,
+		backing:    doc.BackingStore.Path,
+		capacity:   doc.Capacity.Value,
+		allocation: doc.Allocation.Value,
+		modified:   doc.Target.Timestamps.Mtime,
 	}, nil
 }
 
 // newVolume describes an empty volume that only its owner can read.
 func newVolume(name, format string) *libvirtxml.StorageVolume {
 	doc := &libvirtxml.StorageVolume{
-		Name: name, Capacity: &libvirtxml.StorageVolumeSize{}, Allocation: &libvirtxml.StorageVolumeSize{},
+		Name:       name,
+		Capacity:   &libvirtxml.StorageVolumeSize{},
+		Allocation: &libvirtxml.StorageVolumeSize{},
 		Target: &libvirtxml.StorageVolumeTarget{
 			Format:      &libvirtxml.StorageVolumeTargetFormat{Type: format},
 			Permissions: &libvirtxml.StorageVolumeTargetPermissions{Mode: "0600"},
@@ -236,7 +250,8 @@ func (p *pool) write(name string, content []byte) error {
 	if err := p.delete(name); err != nil {
 		return err
 	}
-	if err := p.touch(name); err != nil || len(content) == 0 || p.s.endpoint.driver == driverTest { // which stores no content
+	// Which stores no content.
+	if err := p.touch(name); err != nil || len(content) == 0 || p.s.endpoint.driver == driverTest {
 		return err
 	}
 	return wrap("write the volume "+name, p.s.rpc.StorageVolUpload(p.ofName(name), bytes.NewReader(content), 0, 0, 0))

@@ -40,7 +40,8 @@ func (s *session) machine(d *domain) drivers.Machine {
 	if address := s.address(d, mac); address != "" {
 		m.Properties["ip.eth0"] = address
 	} else if m.State == drivers.Running && d.doc.Type == "kvm" {
-		m.Reason = "KVM may not work on this hypervisor, for example inside another virtual machine: try " + keyType + " = qemu"
+		m.Reason = "KVM may not work on this hypervisor, for example inside another virtual machine: try " +
+			keyType + " = qemu"
 	}
 	return m
 }
@@ -50,7 +51,10 @@ func (s *session) address(d *domain, mac string) string {
 	if !d.active() {
 		return ""
 	}
-	for _, source := range []virt.DomainInterfaceAddressesSource{virt.DomainInterfaceAddressesSrcLease, virt.DomainInterfaceAddressesSrcArp} {
+	for _, source := range []virt.DomainInterfaceAddressesSource{
+		virt.DomainInterfaceAddressesSrcLease,
+		virt.DomainInterfaceAddressesSrcArp,
+	} {
 		cards, _ := s.rpc.DomainInterfaceAddresses(d.ref, uint32(source), 0)
 		for _, card := range cards {
 			for _, a := range card.Addrs {
@@ -83,7 +87,8 @@ func (d *domain) status() (state drivers.State, reason string) {
 		case virt.DomainPausedUser:
 			return drivers.Paused, ""
 		case virt.DomainPausedIoerror:
-			return drivers.Paused, "its disk cannot be written, usually because the pool is full: free some space, then resume it"
+			return drivers.Paused,
+				"its disk cannot be written, usually because the pool is full: free some space, then resume it"
 		}
 		return drivers.Paused, "the hypervisor paused it: virsh domstate --reason says why"
 	case virt.DomainPmsuspended:
@@ -197,7 +202,8 @@ func (s *session) checkNetworks(doc *libvirtxml.Domain, start bool) (err error) 
 	return err
 }
 
-// checkBridge returns an error if libvirt knows that the hypervisor lacks an interface. Its driver for interfaces is optional.
+// checkBridge returns an error if libvirt knows that the hypervisor lacks an interface. Its driver for interfaces is
+// optional.
 func (s *session) checkBridge(name string) error {
 	_, err := s.rpc.InterfaceLookupByName(name)
 	switch {
@@ -227,7 +233,8 @@ func (s *session) checkNetwork(name string, start bool) error {
 		return wrap("read the network", err)
 	}
 	if name != s.settings.text(keyNetwork) {
-		return drivers.Invalid(keyNetwork, "the network %q is inactive: run virsh net-start %[1]s, or name it in this setting to let Muster start it", name)
+		return drivers.Invalid(keyNetwork,
+			"the network %q is inactive: run virsh net-start %[1]s, or name it in this setting to let Muster start it", name)
 	}
 	if start {
 		if err := s.rpc.NetworkCreate(network); err != nil {

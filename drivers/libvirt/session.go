@@ -81,7 +81,8 @@ func connect(ctx context.Context, c drivers.Call) (*session, error) {
 	}
 	s.close()
 	if g.memory.wasRefused() {
-		return nil, drivers.Unavailable(s.endpoint.addressKey(), "the hypervisors of this organization send more at once than this node keeps for it: try again later")
+		return nil, drivers.Unavailable(s.endpoint.addressKey(),
+			"the hypervisors of this organization send more at once than this node keeps for it: try again later")
 	}
 	if hasCode(err, virt.ErrAuthFailed) || hasCode(err, virt.ErrAuthUnavailable) {
 		return nil, drivers.Invalid(s.endpoint.addressKey(), "%v: add the user who connects to the group libvirt", err)
@@ -108,7 +109,8 @@ func (s *session) identify() error {
 		s.handle.PoolID = formatUUID(pool.UUID)
 	}
 	if host != s.handle.Host && formatUUID(pool.UUID) != s.handle.PoolID {
-		return drivers.Unavailable(keyURL, "the machine is on %s, but on this node the URL means %s: make the node on %[1]s the leader, and use qemu+ssh for new machines",
+		return drivers.Unavailable(keyURL, "the machine is on %s, but on this node the URL means %s: "+
+			"make the node on %[1]s the leader, and use qemu+ssh for new machines",
 			s.handle.Host, host)
 	}
 	return err
@@ -133,7 +135,8 @@ func (s *session) locate() (err error) {
 	if err != nil {
 		return err
 	}
-	if current, err := parseEndpoint(configured); err == nil && current.host == s.endpoint.host && current.transport == viaSSH {
+	if current, err := parseEndpoint(configured); err == nil &&
+		current.host == s.endpoint.host && current.transport == viaSSH {
 		s.endpoint.user = current.user // a credential, like the key
 	}
 	if s.endpoint.driver == driverTest && s.handle.Pool == "default" {

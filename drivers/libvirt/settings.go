@@ -69,27 +69,37 @@ func (*Driver) Defaults() drivers.Defaults {
 	oneOf := func(values string) string { return `{"type":"string","enum":[` + values + `]}` }
 	d := drivers.Defaults{Files: map[string][]byte{domainFile: []byte(domainTemplate), diskFile: []byte(diskTemplate)}}
 	for _, p := range []struct{ key, name, value, schema, description string }{
-		{keyURL, "Connection", strconv.Quote(defaultURL), text, "qemu:///system, lxc:///system, qemu+ssh://USER@HOST/system, or qemu://HOST/system for TLS"},
+		{keyURL, "Connection", strconv.Quote(defaultURL), text,
+			"qemu:///system, lxc:///system, qemu+ssh://USER@HOST/system, or qemu://HOST/system for TLS"},
 		{keyPool, "Storage pool", `"default"`, text, "pool for disks and images; it must keep them as files"},
-		{keyNetwork, "Network", `""`, text, "libvirt network, which is started if necessary; empty: the network default, which must be active"},
+		{keyNetwork, "Network", `""`, text,
+			"libvirt network, which is started if necessary; empty: the network default, which must be active"},
 		{keyBridge, "Bridge", `null`, text, "bridge of the hypervisor, in place of the network"},
-		{keyType, "Domain type", `"template"`, oneOf(`"template","kvm","qemu"`), "replaces the type in the domain XML; qemu works without KVM, slowly"},
-		{keyHandover, "Token handover", `"auto"`, oneOf(`"auto","seed","firmware"`), "auto: a cloud-init seed if the distribution has a file user-data, else firmware"},
+		{keyType, "Domain type", `"template"`, oneOf(`"template","kvm","qemu"`),
+			"replaces the type in the domain XML; qemu works without KVM, slowly"},
+		{keyHandover, "Token handover", `"auto"`, oneOf(`"auto","seed","firmware"`),
+			"auto: a cloud-init seed if the distribution has a file user-data, else firmware"},
 		{keyMemory, "Memory", `1024`, number, "in MiB"},
 		{keyCPUs, "Processors", `1`, number, "number of virtual processors"},
-		{keyAutostart, "Autostart", `true`, `{"type":"boolean"}`, "start with the hypervisor, unless the machine was stopped"},
+		{keyAutostart, "Autostart", `true`, `{"type":"boolean"}`,
+			"start with the hypervisor, unless the machine was stopped"},
 		{keyCapacity, "Disk size", `null`, number, "in MiB; default: the size of the image, or 10240"},
 		{keyArch, "Architecture", `"x86_64"`, text, "as libvirt names it"},
 		{keyFirmware, "Firmware", `"bios"`, oneOf(`"bios","uefi"`), "uefi needs OVMF on the hypervisor"},
 		{keyMAC, "MAC address", `null`, text, "default: derived from the instance's id"},
 		{keySSHKey, "ssh key", `""`, secret, "for ssh: private key without a passphrase"},
-		{keySSHHostKey, "ssh host key", `""`, text, "for ssh: the hypervisor's public key, as in /etc/ssh/ssh_host_ed25519_key.pub"},
+		{keySSHHostKey, "ssh host key", `""`, text,
+			"for ssh: the hypervisor's public key, as in /etc/ssh/ssh_host_ed25519_key.pub"},
 		{keyCACert, "CA certificate", `""`, text, "for TLS: the authority of the hypervisor's certificate, as PEM"},
 		{keyClientCert, "Client certificate", `""`, text, "for TLS: Muster's certificate, as PEM"},
 		{keyClientKey, "Client key", `""`, secret, "for TLS: its private key, as PEM"},
 	} {
 		d.Parameters = append(d.Parameters, model.Parameter{
-			Key: p.key, Name: p.name, Description: p.description, Value: json.RawMessage(p.value), Schema: json.RawMessage(p.schema),
+			Key:         p.key,
+			Name:        p.name,
+			Description: p.description,
+			Value:       json.RawMessage(p.value),
+			Schema:      json.RawMessage(p.schema),
 		})
 	}
 	return d
@@ -129,8 +139,11 @@ func parseOptions(s settings, key string) (options, error) {
 	}
 	sum := sha256.Sum256([]byte(key))
 	o := options{
-		memory: number(keyMemory, 1024), cpus: number(keyCPUs, 1), capacity: number(keyCapacity, 0),
-		arch: cmp.Or(s.text(keyArch), "x86_64"), mac: "52:" + net.HardwareAddr(sum[:5]).String(),
+		memory:     number(keyMemory, 1024),
+		cpus:       number(keyCPUs, 1),
+		capacity:   number(keyCapacity, 0),
+		arch:       cmp.Or(s.text(keyArch), "x86_64"),
+		mac:        "52:" + net.HardwareAddr(sum[:5]).String(),
 		domainType: oneOf(keyType, "template", "kvm", "qemu"),
 		handover:   oneOf(keyHandover, "auto", "seed", "firmware"),
 		firmware:   oneOf(keyFirmware, "bios", "uefi"),

@@ -41,7 +41,12 @@ func parseSource(d *drivers.Distribution) (source, error) {
 		return source{}, nil
 	}
 	s := settings(d.Settings)
-	src := source{image: strings.TrimPrefix(s.text(keyImage), "file://"), files: d.Files, boot: map[string]string{}, origins: d.Origins}
+	src := source{
+		image:   strings.TrimPrefix(s.text(keyImage), "file://"),
+		files:   d.Files,
+		boot:    map[string]string{},
+		origins: d.Origins,
+	}
 	for _, key := range []string{keyKernel, keyInitrd, keyArgs} {
 		if s[key] != nil {
 			src.boot[key] = s.text(key)
@@ -61,7 +66,8 @@ func parseSource(d *drivers.Distribution) (source, error) {
 		if isURL(src.image) {
 			command = "curl -fsSL " + publicURL(src.image) + " | sha256sum"
 		}
-		return src, drivers.Invalid(keyChecksum, "give sha256:DIGITS or sha512:DIGITS as the image's publisher lists them, or compute them with: %s", command)
+		return src, drivers.Invalid(keyChecksum,
+			"give sha256:DIGITS or sha512:DIGITS as the image's publisher lists them, or compute them with: %s", command)
 	}
 	return src, nil
 }
@@ -74,15 +80,16 @@ func (s source) checkBoot() (err error) {
 			err = errors.Join(err, drivers.Invalid(key, "it names a volume of another machine or an image"))
 		}
 		// Exported templates do not escape these values.
-		if strings.Contains(s.boot[key], "<") || (key != keyArgs && !isURL(s.boot[key]) && strings.ContainsAny(s.boot[key], `&'"`)) {
+		if strings.Contains(s.boot[key], "<") ||
+			(key != keyArgs && !isURL(s.boot[key]) && strings.ContainsAny(s.boot[key], `&'"`)) {
 			err = errors.Join(err, drivers.Invalid(key, "give a value without XML"))
 		}
 	}
 	return err
 }
 
-// checkPaths refuses files of the hypervisor that their author may not name. libvirt would show such a file to the guest, and
-// give it to QEMU's user.
+// checkPaths refuses files of the hypervisor that their author may not name. libvirt would show such a file to the
+// guest, and give it to QEMU's user.
 func (s source) checkPaths(transport string) (err error) {
 	places := map[string]string{keyImage: s.image, keyKernel: s.boot[keyKernel], keyInitrd: s.boot[keyInitrd]}
 	for _, d := range s.installerDownloads() {
@@ -92,15 +99,18 @@ func (s source) checkPaths(transport string) (err error) {
 		switch place := places[key]; {
 		case place == "", isVolume(place), key == keyImage && isURL(place):
 		case transport == viaAgent: // the authors of distributions need not be administrators of the host
-			err = errors.Join(err, drivers.Invalid(key, "a hypervisor that is reached through its agent opens no paths: copy the file into the pool and give its name, or give a URL"))
+			err = errors.Join(err, drivers.Invalid(key, "a hypervisor that is reached through its agent opens no paths: "+
+				"copy the file into the pool and give its name, or give a URL"))
 		case slices.Contains(strings.Split(place, "/"), ".."):
 			err = errors.Join(err, drivers.Invalid(key, "give a path without .."))
 		case s.origins[key] < model.PathFromDistribution:
-			err = errors.Join(err, drivers.Invalid(key, "only the distribution itself may name a path on the hypervisor, and its first directory must not be a variable: "+
-				"elsewhere give a URL, or the name of a volume of the pool"))
+			err = errors.Join(err, drivers.Invalid(key,
+				"only the distribution itself may name a path on the hypervisor, and its first directory must not be a variable: "+
+					"elsewhere give a URL, or the name of a volume of the pool"))
 		case transport == viaUnix && s.origins[key] < model.PathFromAdministrator:
-			err = errors.Join(err, drivers.Invalid(key, "the path is on the server's own machine, so an administrator of the site must set it: "+
-				"ask one, or give a URL, or the name of a volume of the pool"))
+			err = errors.Join(err,
+				drivers.Invalid(key, "the path is on the server's own machine, so an administrator of the site must set it: "+
+					"ask one, or give a URL, or the name of a volume of the pool"))
 		}
 	}
 	return err
@@ -163,8 +173,8 @@ func (p *pool) stat(file string) (size uint64, modified string, err error) {
 	return size, modified, err
 }
 
-// checkImage returns an error if the base image of a machine's disk has changed. The disk holds only the blocks that differ from
-// the image, so the guest would read a mixture of two file systems, and damage its own.
+// checkImage returns an error if the base image of a machine's disk has changed. The disk holds only the blocks that
+// differ from the image, so the guest would read a mixture of two file systems, and damage its own.
 func (s *session) checkImage(m metadata) error {
 	if m.Image == "" {
 		return nil
@@ -177,8 +187,9 @@ func (s *session) checkImage(m metadata) error {
 	if err != nil || (size == m.ImageSize && modified == m.ImageTime) {
 		return err
 	}
-	return drivers.Final(fmt.Errorf("the machine's base image %s has changed, and would corrupt its disk: restore the original file of %d bytes, "+
-		"then run: touch -d @%s %[1]s", m.Image, m.ImageSize, m.ImageTime))
+	return drivers.Final(fmt.Errorf(
+		"the machine's base image %s has changed, and would corrupt its disk: restore the original file of %d bytes, "+
+			"then run: touch -d @%s %[1]s", m.Image, m.ImageSize, m.ImageTime))
 }
 
 // withBase calls use with the volume of the image, or with nil if it has yet to be downloaded.
@@ -221,11 +232,14 @@ func (p *plan) findBase(pool *pool) (*volume, error) {
 	case err != nil:
 		return nil, err
 	case v == nil:
-		return nil, drivers.Invalid(keyImage, "the image %s does not exist on the hypervisor: copy it there, or give a URL", pool.path(name))
+		return nil, drivers.Invalid(keyImage,
+			"the image %s does not exist on the hypervisor: copy it there, or give a URL", pool.path(name))
 	case v.format == formatDir:
-		return nil, drivers.Invalid(keyImage, "%s is a directory: make an image of it with: mke2fs -t ext4 -d %[1]s %[1]s.img 4G", v.path)
+		return nil, drivers.Invalid(keyImage,
+			"%s is a directory: make an image of it with: mke2fs -t ext4 -d %[1]s %[1]s.img 4G", v.path)
 	case v.format == "iso":
-		return nil, drivers.Invalid(keyImage, "%s is an ISO file: give a disk image, or an installer in %s and %s", v.path, keyKernel, keyInitrd)
+		return nil, drivers.Invalid(keyImage, "%s is an ISO file: give a disk image, or an installer in %s and %s",
+			v.path, keyKernel, keyInitrd)
 	}
 	return v, nil
 }

@@ -38,8 +38,8 @@ func (s *session) prepareStart(d *domain) error {
 	return s.setAutostart(d, o.autostart && d.meta.Mode != modeInstall)
 }
 
-// resize gives a domain the memory and processors of its settings, if these have changed. So what a template or a person has
-// written stays until then.
+// resize gives a domain the memory and processors of its settings, if these have changed. So what a template or a
+// person has written stays until then.
 func (s *session) resize(d *domain, o options) error {
 	if d.meta.Memory == o.memory && d.meta.CPUs == o.cpus {
 		return nil
@@ -73,8 +73,9 @@ func (s *session) resize(d *domain, o options) error {
 	return wrap("define the domain", err)
 }
 
-// startDomain calls create to start a domain. It repeats that if a container loses one of two races on a busy hypervisor: another one
-// takes its loop device, or libvirt misses its first message. libvirt could then neither shut it down nor notice its end.
+// startDomain calls create to start a domain. It repeats that if a container loses one of two races on a busy
+// hypervisor: another one takes its loop device, or libvirt misses its first message. libvirt could then neither shut
+// it down nor notice its end.
 func (s *session) startDomain(create func() (virt.Domain, error)) (ref virt.Domain, err error) {
 	for range startAttempts {
 		ref, err = create()
@@ -95,7 +96,8 @@ func (s *session) startDomain(create func() (virt.Domain, error)) (ref virt.Doma
 	return ref, err
 }
 
-// waitForInit returns errInitUnknown if a container still runs after initTimeout, and libvirt cannot send its init process the signal 0.
+// waitForInit returns errInitUnknown if a container still runs after initTimeout, and libvirt cannot send its init
+// process the signal 0.
 func (s *session) waitForInit(ref virt.Domain) error {
 	for tick, limit := time.Tick(20*time.Millisecond), time.After(initTimeout); ; {
 		if !hasCode(s.rpc.DomainSendProcessSignal(ref, 1, uint32(virt.DomainProcessSignalNop), 0), virt.ErrOperationInvalid) {

@@ -26,7 +26,8 @@ func losingDaemon(conn net.Conn, losses int) {
 			status = socket.StatusError
 			result = words(uint32(virt.ErrOperationInvalid), 0, 1, 0, 0)
 		}
-		conn.Write(append(words(headerSize+uint32(len(result)), remoteProgram, 1, h.Procedure, socket.Reply, uint32(h.Serial), status), result...))
+		conn.Write(append(words(headerSize+uint32(len(result)), remoteProgram, 1, h.Procedure,
+			socket.Reply, uint32(h.Serial), status), result...))
 	}
 }
 

@@ -62,7 +62,8 @@ func parseEndpoint(text string) (endpoint, error) {
 	case e.driver == driverQEMU && e.path != "/system" && e.path != "/session":
 		return e, drivers.Invalid(keyURL, "the path is not /system: %s", examples)
 	case hasPassword || len(query) > 0:
-		return e, drivers.Invalid(keyURL, "it takes no password and no parameter but socket: keys belong in %s or %s", keySSHKey, keyClientKey)
+		return e, drivers.Invalid(keyURL, "it takes no password and no parameter but socket: keys belong in %s or %s",
+			keySSHKey, keyClientKey)
 	case e.path == "/session" && e.socket == "":
 		return e, drivers.Invalid(keyURL, "a session needs its socket: add ?socket=/run/user/UID/libvirt/libvirt-sock")
 	}
@@ -92,7 +93,8 @@ func (e endpoint) dial(ctx context.Context, c drivers.Call) (conn net.Conn, tunn
 	path := cmp.Or(e.socket, "/var/run/libvirt/libvirt-sock")
 	conn, err = tunnel(ctx, "unix", path)
 	if errors.Is(err, fs.ErrPermission) {
-		return nil, nil, drivers.Invalid(keyURL, "the server may not open %s: add its user to the group libvirt and restart it", path)
+		return nil, nil, drivers.Invalid(keyURL,
+			"the server may not open %s: add its user to the group libvirt and restart it", path)
 	}
 	if err != nil && e.socket == "" { // newer systems have one daemon for each driver
 		if modular, modularErr := tunnel(ctx, "unix", "/var/run/libvirt/virt"+e.driver+"d-sock"); modularErr == nil {
@@ -123,11 +125,13 @@ func (e endpoint) dialTLS(ctx context.Context, c drivers.Call) (net.Conn, error)
 	s := settings(c.Settings)
 	authorities := x509.NewCertPool()
 	if !authorities.AppendCertsFromPEM([]byte(s.text(keyCACert))) {
-		return nil, drivers.Invalid(keyCACert, "%s uses TLS: give the certificate of the hypervisor's authority as PEM text", keyURL)
+		return nil, drivers.Invalid(keyCACert,
+			"%s uses TLS: give the certificate of the hypervisor's authority as PEM text", keyURL)
 	}
 	pair, err := tls.X509KeyPair([]byte(s.text(keyClientCert)), []byte(s.text(keyClientKey)))
 	if err != nil {
-		return nil, drivers.Invalid(keyClientKey, "give a private key, and its certificate in %s, as PEM texts: %v", keyClientCert, err)
+		return nil, drivers.Invalid(keyClientKey,
+			"give a private key, and its certificate in %s, as PEM texts: %v", keyClientCert, err)
 	}
 	raw, err := e.dialTCP(ctx, c.Reach, "16514")
 	if err != nil {
@@ -159,7 +163,9 @@ func (e endpoint) dialSSH(ctx context.Context, c drivers.Call) (dialFunc, error)
 		return nil, drivers.Invalid(keySSHHostKey, "give the text of the hypervisor's /etc/ssh/ssh_host_ed25519_key.pub")
 	}
 	config := &ssh.ClientConfig{
-		User: cmp.Or(e.user, "root"), Auth: []ssh.AuthMethod{ssh.PublicKeys(signer)}, HostKeyAlgorithms: []string{hostKey.Type()},
+		User:              cmp.Or(e.user, "root"),
+		Auth:              []ssh.AuthMethod{ssh.PublicKeys(signer)},
+		HostKeyAlgorithms: []string{hostKey.Type()},
 		HostKeyCallback: func(_ string, _ net.Addr, key ssh.PublicKey) error {
 			if !bytes.Equal(key.Marshal(), hostKey.Marshal()) {
 				return drivers.Invalid(keySSHHostKey, "the hypervisor has another key, %s", ssh.FingerprintSHA256(key))

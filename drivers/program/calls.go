@@ -123,7 +123,9 @@ func (d *Driver) masker(req request) func(string) string {
 }
 
 func (d *Driver) checkState(verb string, state drivers.State) error {
-	states := []drivers.State{drivers.Starting, drivers.Running, drivers.Paused, drivers.Stopped, drivers.Failed, drivers.Gone}
+	states := []drivers.State{
+		drivers.Starting, drivers.Running, drivers.Paused, drivers.Stopped, drivers.Failed, drivers.Gone,
+	}
 	if !slices.Contains(states, state) {
 		return fmt.Errorf(`%s %s: "state" must be one of %v`, d.name, verb, states)
 	}
@@ -222,8 +224,13 @@ func (d discoverer) Discover(ctx context.Context, c drivers.Call) (all []drivers
 		}
 		r.at.Key = m.Key
 		all = append(all, drivers.Found{
-			Kind: drivers.KindMachine, ID: m.ID, Name: cmp.Or(m.Name, m.ID), Key: m.Key, State: m.State, Handle: r.at.String(),
-			Owner: drivers.Owner{Cluster: m.Cluster, Organization: m.Organization},
+			Kind:   drivers.KindMachine,
+			ID:     m.ID,
+			Name:   cmp.Or(m.Name, m.ID),
+			Key:    m.Key,
+			State:  m.State,
+			Handle: r.at.String(),
+			Owner:  drivers.Owner{Cluster: m.Cluster, Organization: m.Organization},
 		})
 	}
 	return all, nil

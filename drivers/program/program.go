@@ -1,5 +1,5 @@
-// Package program makes a driver of a program that the site's operator has installed. Each call runs it with one JSON request on
-// standard input, and reads one response. docs/how-to/drivers.md has the protocol.
+// Package program makes a driver of a program that the site's operator has installed. Each call runs it with one JSON
+// request on standard input, and reads one response. docs/how-to/drivers.md has the protocol.
 package program
 
 import (
@@ -142,7 +142,8 @@ func parseDescription(out []byte) (about description, err error) {
 	return about, nil
 }
 
-// value returns the setting of a parameter or its default, in the type of its schema: numbers and booleans may be set as strings.
+// value returns the setting of a parameter or its default, in the type of its schema: numbers and booleans may be set
+// as strings.
 func (p parameter) value(settings map[string]json.RawMessage) (json.RawMessage, error) {
 	schema, err := jsonschema.Compile(p.Schema)
 	if err != nil {
@@ -180,8 +181,14 @@ func (d *Driver) Full() drivers.Driver {
 // Describe implements drivers.Driver.
 func (d *Driver) Describe() drivers.Description {
 	about := drivers.Description{
-		Name: d.name, Text: d.about.Description, EnrollWithin: 15 * time.Minute, StopWithin: 15 * time.Minute, ListEvery: 5 * time.Minute,
-		Lacks: slices.DeleteFunc(allActions(), func(a drivers.Action) bool { return slices.Contains(d.about.Power, a) }),
+		Name:         d.name,
+		Text:         d.about.Description,
+		EnrollWithin: 15 * time.Minute,
+		StopWithin:   15 * time.Minute,
+		ListEvery:    5 * time.Minute,
+		Lacks: slices.DeleteFunc(allActions(), func(a drivers.Action) bool {
+			return slices.Contains(d.about.Power, a)
+		}),
 	}
 	for _, p := range d.about.Parameters {
 		if p.Connection || p.secret() {
@@ -198,7 +205,13 @@ func (d *Driver) Describe() drivers.Description {
 func (d *Driver) Defaults() drivers.Defaults {
 	defaults := drivers.Defaults{Files: userdata.PlatformFiles()}
 	for _, p := range d.about.Parameters {
-		defaults.Parameters = append(defaults.Parameters, model.Parameter{Key: p.Key, Name: p.Key, Description: p.Description, Value: p.Default, Schema: p.Schema})
+		defaults.Parameters = append(defaults.Parameters, model.Parameter{
+			Key:         p.Key,
+			Name:        p.Key,
+			Description: p.Description,
+			Value:       p.Default,
+			Schema:      p.Schema,
+		})
 	}
 	return defaults
 }
@@ -209,8 +222,9 @@ type handle struct {
 	Settings map[string]json.RawMessage `json:"settings"`
 }
 
-// settings returns the values of the parameters for a call, and the handle of its machine. A program gets no other setting. Only a
-// new machine needs valid values: for other calls a wrong one is replaced by its default, unless it says where the machine is.
+// settings returns the values of the parameters for a call, and the handle of its machine. A program gets no other
+// setting. Only a new machine needs valid values: for other calls a wrong one is replaced by its default, unless it
+// says where the machine is.
 func (d *Driver) settings(c drivers.Call, creates bool) (values map[string]json.RawMessage, _ handle, err error) {
 	var kept handle
 	_ = json.Unmarshal([]byte(c.Handle), &kept) // a new machine has none

@@ -24,7 +24,8 @@ const about = `{"description": "d", "power": ["start"], "parameters": [{"key": "
 func install(t *testing.T, description, script string) (path string) {
 	t.Helper()
 	path = filepath.Join(t.TempDir(), "cloud")
-	if err := os.WriteFile(path, []byte("#!/bin/sh\n[ $1 != describe ] || exec echo '"+description+"'\n"+script), 0o755); err != nil {
+	if err := os.WriteFile(path, []byte("#!/bin/sh\n[ $1 != describe ] || exec echo '"+description+"'\n"+script),
+		0o755); err != nil {
 		t.Fatal(err)
 	}
 	return path
@@ -41,15 +42,23 @@ func load(t *testing.T, script string) (d *Driver, path string) {
 }
 
 func callWith(settings string) drivers.Call {
-	c := drivers.Call{Key: "K", Owner: drivers.Owner{Cluster: "C", Organization: "O"}, Reach: drivers.Reach{Programs: []string{"program.cloud"}}}
+	c := drivers.Call{
+		Key:   "K",
+		Owner: drivers.Owner{Cluster: "C", Organization: "O"},
+		Reach: drivers.Reach{Programs: []string{"program.cloud"}},
+	}
 	_ = json.Unmarshal([]byte(settings), &c.Settings) // then the test misses them
 	return c
 }
 
 func spec() drivers.Spec {
-	return drivers.Spec{Host: "web1", Token: "the-token", Render: func(context.Context, drivers.FileOf, string, map[string]any) ([]byte, error) {
-		return []byte("has the-token\n"), nil
-	}}
+	return drivers.Spec{
+		Host:  "web1",
+		Token: "the-token",
+		Render: func(context.Context, drivers.FileOf, string, map[string]any) ([]byte, error) {
+			return []byte("has the-token\n"), nil
+		},
+	}
 }
 
 func TestProgramGetsOnlyItsParametersAndThePlaceOfItsMachine(t *testing.T) {
@@ -69,13 +78,16 @@ func TestProgramGetsOnlyItsParametersAndThePlaceOfItsMachine(t *testing.T) {
 		t.Error(err)
 	}
 	for verb, want := range map[string]string{
-		"check": `{"password":"7","size":4,"url":"first"},"host":"web1","image":""}`, "destroy": `{"password":"new","size":1,"url":"first"}}`,
+		"check":   `{"password":"7","size":4,"url":"first"},"host":"web1","image":""}`,
+		"destroy": `{"password":"new","size":1,"url":"first"}}`,
 	} {
-		if got, _ := os.ReadFile(path + "." + verb); string(got) != `{"key":"K","cluster":"C","organization":"O","settings":`+want+"\n" {
+		if got, _ := os.ReadFile(path + "." + verb); string(got) != `{"key":"K","cluster":"C","organization":"O","settings":`+
+			want+"\n" {
 			t.Errorf("%s got %s", verb, got)
 		}
 	}
-	if got := fmt.Sprint(d.Describe().PlatformOnly, d.Describe().Lacks); got != "[url password] [stop off reboot pause resume]" {
+	if got := fmt.Sprint(d.Describe().PlatformOnly,
+		d.Describe().Lacks); got != "[url password] [stop off reboot pause resume]" {
 		t.Errorf("it has the limits %s", got)
 	}
 }
@@ -96,7 +108,8 @@ func TestFailuresOfAProgramAreShownWithoutSecrets(t *testing.T) {
 	} {
 		d, _ := load(t, c.script)
 		_, err := d.Create(t.Context(), callWith(`{"password": "pass\"word"}`), spec())
-		if text := fmt.Sprint(err); !strings.Contains(text, c.want) || strings.Contains(text, "the-token") || drivers.IsFinal(err) != c.final {
+		if text := fmt.Sprint(err); !strings.Contains(text, c.want) ||
+			strings.Contains(text, "the-token") || drivers.IsFinal(err) != c.final {
 			t.Errorf("%s: %v", c.script, err)
 		}
 	}
@@ -121,10 +134,12 @@ func TestProgramRunsOnlyForOrganizationsThatMayUseIt(t *testing.T) {
 	c := callWith("{}")
 	c.Reach.Programs = []string{"program.other"}
 	findings := d.Test(t.Context(), c)
-	if _, err := os.Stat(path + ".ran"); err == nil || !strings.Contains(fmt.Sprint(findings), "--platform-allow program.cloud") {
+	if _, err := os.Stat(path + ".ran"); err == nil ||
+		!strings.Contains(fmt.Sprint(findings), "--platform-allow program.cloud") {
 		t.Errorf("%v, %v", findings, err)
 	}
-	if err := (discoverer{d}).Delete(t.Context(), callWith("{}"), drivers.Found{Key: "K", Owner: drivers.Owner{Organization: "other"}}); !drivers.IsFinal(err) {
+	if err := (discoverer{d}).Delete(t.Context(), callWith("{}"),
+		drivers.Found{Key: "K", Owner: drivers.Owner{Organization: "other"}}); !drivers.IsFinal(err) {
 		t.Errorf("the machine of another organization is deleted: %v", err)
 	}
 }
@@ -154,7 +169,8 @@ func TestWrongProgramsAreRefusedAtTheStart(t *testing.T) {
 		`{"description": "d", "parameters": [{"key": "a"}, {"key": "a"}]}`:                                  "parameter 2",
 		`{"description": "d", "parameters": [{"key": "a", "default": "x", "schema": {"type": "integer"}}]}`: "its default or schema: a: ",
 	} {
-		if _, err := LoadDir(t.Context(), filepath.Dir(install(t, description, ""))); !strings.Contains(fmt.Sprint(err), want) {
+		if _, err := LoadDir(t.Context(),
+			filepath.Dir(install(t, description, ""))); !strings.Contains(fmt.Sprint(err), want) {
 			t.Errorf("%s: %v", description, err)
 		}
 	}

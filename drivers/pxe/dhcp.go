@@ -46,7 +46,9 @@ func interfaceOf(address netip.Addr) (string, error) {
 	}
 	for _, card := range all {
 		addresses, _ := card.Addrs() // it may just have been removed
-		if slices.ContainsFunc(addresses, func(a net.Addr) bool { return strings.HasPrefix(a.String(), address.String()+"/") }) {
+		if slices.ContainsFunc(addresses, func(a net.Addr) bool {
+			return strings.HasPrefix(a.String(), address.String()+"/")
+		}) {
 			return card.Name, nil
 		}
 	}
@@ -76,8 +78,8 @@ func (s *Service) serveDHCP(conn net.PacketConn) error {
 	}
 }
 
-// proxyReply returns the reply that names a boot file and gives no address, or nil. direct is set for requests to bootServerPort.
-// Only firmware gets a reply: Debian's installer would take the file for its preseed.
+// proxyReply returns the reply that names a boot file and gives no address, or nil. direct is set for requests to
+// bootServerPort. Only firmware gets a reply: Debian's installer would take the file for its preseed.
 func proxyReply(packet []byte, service netip.AddrPort, direct bool) *dhcpv4.DHCPv4 {
 	req, err := dhcpv4.FromBytes(packet)
 	if err != nil || req.OpCode != dhcpv4.OpcodeBootRequest || !strings.HasPrefix(req.ClassIdentifier(), vendorClass) {
@@ -94,7 +96,8 @@ func proxyReply(packet []byte, service netip.AddrPort, direct bool) *dhcpv4.DHCP
 		return nil
 	}
 	own := net.IP(service.Addr().AsSlice())
-	reply, err := dhcpv4.NewReplyFromRequest(req, dhcpv4.WithMessageType(kind), dhcpv4.WithServerIP(own), dhcpv4.WithClientIP(req.ClientIPAddr),
+	reply, err := dhcpv4.NewReplyFromRequest(req, dhcpv4.WithMessageType(kind),
+		dhcpv4.WithServerIP(own), dhcpv4.WithClientIP(req.ClientIPAddr),
 		dhcpv4.WithOption(dhcpv4.OptServerIdentifier(own)), dhcpv4.WithOption(dhcpv4.OptClassIdentifier(vendorClass)),
 		dhcpv4.WithOptionCopied(req, dhcpv4.OptionClientMachineIdentifier), dhcpv4.WithBroadcast(!direct))
 	if err != nil {

@@ -7,8 +7,8 @@ import (
 	"github.com/muster-hq/muster/fsm/model"
 )
 
-// The lines for DHCP servers take the address of TFTP, the files for BIOS and UEFI, and the URL of the script. Like the proxy, they name
-// a file only to firmware and to iPXE.
+// The lines for DHCP servers take the address of TFTP, the files for BIOS and UEFI, and the URL of the script. Like the
+// proxy, they name a file only to firmware and to iPXE.
 const (
 	dnsmasqLines = `dhcp-userclass=set:muster-ipxe,iPXE
 dhcp-match=set:muster-bios,option:client-arch,0

@@ -22,15 +22,16 @@ import (
 	"github.com/muster-hq/muster/internal/poll"
 )
 
-// startDHCPServer runs a shell command in a directory, in a network namespace with the card "server". It moves the calling goroutine
-// into another one for good, and returns a client's socket there.
+// startDHCPServer runs a shell command in a directory, in a network namespace with the card "server". It moves the
+// calling goroutine into another one for good, and returns a client's socket there.
 func startDHCPServer(t *testing.T, dir, command string) net.PacketConn {
 	runtime.LockOSThread()
 	if err := syscall.Unshare(syscall.CLONE_NEWNET); err != nil {
 		t.Skip("needs root:", err)
 	}
-	server := exec.CommandContext(t.Context(), "sh", "-ec", "read x; ip addr add 10.9.0.1/24 dev server; ip link set server up; "+
-		"until ip link show server | grep -q 'state UP'; do sleep 0.1; done; exec "+command)
+	server := exec.CommandContext(t.Context(), "sh", "-ec",
+		"read x; ip addr add 10.9.0.1/24 dev server; ip link set server up; "+
+			"until ip link show server | grep -q 'state UP'; do sleep 0.1; done; exec "+command)
 	server.Dir = dir
 	server.Stdout = t.Output()
 	server.Stderr = t.Output()
@@ -40,8 +41,9 @@ func startDHCPServer(t *testing.T, dir, command string) net.PacketConn {
 		t.Fatal(err)
 	}
 	t.Cleanup(func() { _ = server.Wait() })
-	if out, err := exec.Command("sh", "-ec", "ip link add client type veth peer name server netns "+strconv.Itoa(server.Process.Pid)+
-		"; ip addr add 10.9.0.2/24 dev client; ip link set client up").CombinedOutput(); err != nil {
+	if out, err := exec.Command("sh", "-ec",
+		"ip link add client type veth peer name server netns "+strconv.Itoa(server.Process.Pid)+
+			"; ip addr add 10.9.0.2/24 dev client; ip link set client up").CombinedOutput(); err != nil {
 		t.Fatalf("%v: %s", err, out)
 	}
 	fmt.Fprintln(begin)
@@ -55,7 +57,8 @@ func startDHCPServer(t *testing.T, dir, command string) net.PacketConn {
 
 // offerFor returns the offer for a machine with these options.
 func offerFor(t *testing.T, conn net.PacketConn, n int, options []dhcpv4.Modifier) (offer *dhcpv4.DHCPv4) {
-	request, err := dhcpv4.NewDiscovery(net.HardwareAddr{0x52, 0x54, 0, 0, 0, byte(n + 1)}, append(options, dhcpv4.WithBroadcast(true))...)
+	request, err := dhcpv4.NewDiscovery(net.HardwareAddr{0x52, 0x54, 0, 0, 0, byte(n + 1)},
+		append(options, dhcpv4.WithBroadcast(true))...)
 	if err != nil {
 		t.Fatal(err)
 	}
@@ -86,7 +89,8 @@ func TestDHCPServersNameTheRightFileWithThePastedLines(t *testing.T) {
 	}
 	service := netip.MustParseAddrPort("10.9.0.5:8069")
 	firmware := func(arch iana.Arch, more ...dhcpv4.Modifier) []dhcpv4.Modifier {
-		return append(more, dhcpv4.WithOption(dhcpv4.OptClientArch(arch)), dhcpv4.WithOption(dhcpv4.OptClassIdentifier(fmt.Sprintf("PXEClient:Arch:%05d:UNDI:002001", arch))))
+		return append(more, dhcpv4.WithOption(dhcpv4.OptClientArch(arch)),
+			dhcpv4.WithOption(dhcpv4.OptClassIdentifier(fmt.Sprintf("PXEClient:Arch:%05d:UNDI:002001", arch))))
 	}
 	ipxe := dhcpv4.WithOption(dhcpv4.OptUserClass("iPXE"))
 	for _, lines := range pxe.New().DHCP(service).Servers {

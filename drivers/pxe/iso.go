@@ -20,8 +20,8 @@ const (
 	recordName   = 33
 )
 
-// PatchISO changes iPXE's CD image so that a machine with a BIOS asks the first of the services that responds, whatever DHCP says.
-// It appends iPXE's command line to the configuration of ISOLINUX, in the unused end of that file's sector.
+// PatchISO changes iPXE's CD image so that a machine with a BIOS asks the first of the services that responds, whatever
+// DHCP says. It appends iPXE's command line to the configuration of ISOLINUX, in the unused end of that file's sector.
 func PatchISO(image []byte, services []netip.AddrPort) error {
 	invalid := errors.New(ISOFile + " is not iPXE's CD image with ISOLINUX")
 	root, size, ok := extentOf(image, rootRecord)

@@ -48,7 +48,9 @@ func TestISOGetsACommandLineWithAllServices(t *testing.T) {
 	if got, _ := io.ReadAll(files[0].Reader()); string(got) != want {
 		t.Errorf("the configuration is %q", got)
 	}
-	for _, other := range [][]byte{nil, image[:40000], isoWith(t, "grub.cfg", "menu"), isoWith(t, "isolinux.cfg", strings.Repeat("#", 2000))} {
+	for _, other := range [][]byte{
+		nil, image[:40000], isoWith(t, "grub.cfg", "menu"), isoWith(t, "isolinux.cfg", strings.Repeat("#", 2000)),
+	} {
 		if pxe.PatchISO(other, twoServices()) == nil {
 			t.Errorf("an unfit image of %d bytes was accepted", len(other))
 		}

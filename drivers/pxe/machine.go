@@ -12,8 +12,8 @@ import (
 	"github.com/muster-hq/muster/drivers/pxe/bmc"
 )
 
-// restartAfter is how long a machine may take from the installer's last report to the enrollment of its agent, before it is restarted.
-// The installer still writes after that report, and the firmware of a server takes minutes.
+// restartAfter is how long a machine may take from the installer's last report to the enrollment of its agent, before
+// it is restarted. The installer still writes after that report, and the firmware of a server takes minutes.
 const restartAfter = 15 * time.Minute
 
 // stepEnroll is the step from the end of the installation until the agent enrolls.
@@ -51,7 +51,8 @@ func (h handle) preparing(step drivers.Step, progress string) drivers.Machine {
 	return m
 }
 
-// Create implements drivers.Driver. It reports Preparing until the agent has enrolled, so that no answer of a BMC ends the wait.
+// Create implements drivers.Driver. It reports Preparing until the agent has enrolled, so that no answer of a BMC ends
+// the wait.
 func (d *Driver) Create(ctx context.Context, c drivers.Call, s drivers.Spec) (drivers.Machine, error) {
 	h := parseHandle(c.Handle)
 	if h.Retries != s.Retries {
@@ -77,7 +78,9 @@ func (d *Driver) Create(ctx context.Context, c drivers.Call, s drivers.Spec) (dr
 }
 
 // startInstaller boots the machine from the network once per attempt, or asks a person to.
-func (d *Driver) startInstaller(ctx context.Context, c drivers.Call, s drivers.Spec, h handle) (drivers.Machine, error) {
+func (d *Driver) startInstaller(
+	ctx context.Context, c drivers.Call, s drivers.Spec, h handle,
+) (drivers.Machine, error) {
 	addresses, err := d.validate(ctx, c, s)
 	control, powerErr := bmc.New(c)
 	if err = errors.Join(err, powerErr); err != nil {
@@ -124,7 +127,8 @@ func (d *Driver) startSystem(ctx context.Context, c drivers.Call, h handle) (dri
 		return drivers.Machine{}, err
 	}
 	if h.Restarted {
-		return h.preparing(stepEnroll, "the agent did not enroll after the installation, so the BMC has restarted the machine from its disk"), nil
+		return h.preparing(stepEnroll,
+			"the agent did not enroll after the installation, so the BMC has restarted the machine from its disk"), nil
 	}
 	return h.preparing(stepEnroll, "the installer is done; the machine restarts from its disk"), nil
 }

@@ -1,5 +1,5 @@
-// Package pxe installs physical machines that boot from the network. Driver turns them on and renders the script that starts their
-// installer; Service answers them by DHCP, TFTP and HTTP. DESIGN.md explains how.
+// Package pxe installs physical machines that boot from the network. Driver turns them on and renders the script that
+// starts their installer; Service answers them by DHCP, TFTP and HTTP. DESIGN.md explains how.
 package pxe
 
 import (
@@ -44,23 +44,35 @@ func New() *Driver { return &Driver{now: time.Now} }
 // Describe implements drivers.Driver.
 func (*Driver) Describe() drivers.Description {
 	return drivers.Description{
-		Name: "PXE", Text: "physical machines that boot from the network",
-		EnrollWithin: 90 * time.Minute, StopWithin: 10 * time.Minute, ListEvery: 5 * time.Minute,
-		AtCreate: []string{keyMAC},
-		Lacks:    []drivers.Action{drivers.Pause, drivers.Resume},
+		Name:         "PXE",
+		Text:         "physical machines that boot from the network",
+		EnrollWithin: 90 * time.Minute,
+		StopWithin:   10 * time.Minute,
+		ListEvery:    5 * time.Minute,
+		AtCreate:     []string{keyMAC},
+		Lacks:        []drivers.Action{drivers.Pause, drivers.Resume},
 	}
 }
 
 // Defaults implements drivers.Defaulter.
 func (*Driver) Defaults() drivers.Defaults {
 	own := []model.Parameter{{
-		Key: keyMAC, Name: "MAC address", Value: json.RawMessage(`""`), Schema: json.RawMessage(`{"type":"string"}`),
+		Key:         keyMAC,
+		Name:        "MAC address",
+		Value:       json.RawMessage(`""`),
+		Schema:      json.RawMessage(`{"type":"string"}`),
 		Description: "set it on each host: the card that boots from the network, like 52:54:00:12:34:56; several separated by commas",
 	}, {
-		Key: keyFirmware, Name: "Firmware", Value: json.RawMessage(`"auto"`), Schema: json.RawMessage(`{"type":"string","enum":["auto","bios","uefi"]}`),
+		Key:         keyFirmware,
+		Name:        "Firmware",
+		Value:       json.RawMessage(`"auto"`),
+		Schema:      json.RawMessage(`{"type":"string","enum":["auto","bios","uefi"]}`),
 		Description: "the mode in which the BMC boots the machine; auto keeps its present one",
 	}}
-	return drivers.Defaults{Parameters: append(own, bmc.Parameters()...), Files: map[string][]byte{scriptFile: []byte(scriptTemplate)}}
+	return drivers.Defaults{
+		Parameters: append(own, bmc.Parameters()...),
+		Files:      map[string][]byte{scriptFile: []byte(scriptTemplate)},
+	}
 }
 
 // Test implements drivers.Tester. The other settings belong to hosts.
@@ -86,7 +98,11 @@ func (d *Driver) Check(ctx context.Context, c drivers.Call, s drivers.Spec) (str
 func (d *Driver) validate(ctx context.Context, c drivers.Call, s drivers.Spec) ([]string, error) {
 	addresses, addressErr := parseAddresses(drivers.Text(c.Settings, keyMAC))
 	_, firmwareErr := firmwareOf(c)
-	_, err := d.Boot(ctx, c, s, drivers.BootRequest{MAC: "52:54:00:00:00:00", Firmware: "bios", FailureURL: "http://node/failure"})
+	_, err := d.Boot(ctx, c, s, drivers.BootRequest{
+		MAC:        "52:54:00:00:00:00",
+		Firmware:   "bios",
+		FailureURL: "http://node/failure",
+	})
 	if err == nil {
 		err = checkAnswerFile(ctx, s)
 	}
@@ -119,12 +135,14 @@ func parseAddresses(text string) ([]string, error) {
 	for part := range strings.SplitSeq(text, ",") {
 		mac, ok := parseMAC(strings.TrimSpace(part))
 		if !ok && strings.TrimSpace(part) != "" {
-			return nil, drivers.Invalid(keyMAC, "%.40q is not the address of a card: give six pairs of digits, like 52:54:00:12:34:56, "+
-				"and separate several addresses by commas", part)
+			return nil, drivers.Invalid(keyMAC,
+				"%.40q is not the address of a card: give six pairs of digits, like 52:54:00:12:34:56, "+
+					"and separate several addresses by commas", part)
 		}
 		if !ok || len(all) == maxAddresses {
-			return nil, drivers.Invalid(keyMAC, "set it on the host to the address of the card that boots from the network, like 52:54:00:12:34:56; "+
-				"separate up to %d by commas", maxAddresses)
+			return nil, drivers.Invalid(keyMAC,
+				"set it on the host to the address of the card that boots from the network, like 52:54:00:12:34:56; "+
+					"separate up to %d by commas", maxAddresses)
 		}
 		all = append(all, mac)
 	}
@@ -151,7 +169,11 @@ func (*Driver) Boot(ctx context.Context, c drivers.Call, s drivers.Spec, r drive
 		return nil, err
 	}
 	script, err := render(ctx, s, drivers.OfPlatform, scriptFile, map[string]any{
-		"_kernel": kernel, "_initrd": initrd, "_mac": r.MAC, "_firmware": r.Firmware, "_failure_url": r.FailureURL,
+		"_kernel":      kernel,
+		"_initrd":      initrd,
+		"_mac":         r.MAC,
+		"_firmware":    r.Firmware,
+		"_failure_url": r.FailureURL,
 	})
 	script = bytes.TrimLeft(script, " \t\r\n")
 	if err == nil && !bytes.HasPrefix(script, []byte("#!ipxe")) {
@@ -168,14 +190,16 @@ func render(ctx context.Context, s drivers.Spec, of drivers.FileOf, name string,
 	return text, nil
 }
 
-// installerOf returns the URLs of a distribution's kernel and initrd. The machine downloads them itself for each installation, so
-// they match the packages of the mirror.
+// installerOf returns the URLs of a distribution's kernel and initrd. The machine downloads them itself for each
+// installation, so they match the packages of the mirror.
 func installerOf(d *drivers.Distribution) (kernel, initrd string, err error) {
 	if d == nil {
-		return "", "", drivers.Invalid("", "the host has no distribution: give it one with an installer, such as the flavor debian")
+		return "", "", drivers.Invalid("",
+			"the host has no distribution: give it one with an installer, such as the flavor debian")
 	}
 	if drivers.Text(d.Settings, model.FlavorImage) != "" {
-		return "", "", drivers.Invalid(model.FlavorImage, "PXE cannot start an image: use a distribution with an installer, such as the flavor debian")
+		return "", "", drivers.Invalid(model.FlavorImage,
+			"PXE cannot start an image: use a distribution with an installer, such as the flavor debian")
 	}
 	locate := func(key string) (string, error) {
 		place := d.BelowMirror(key)
@@ -183,8 +207,10 @@ func installerOf(d *drivers.Distribution) (kernel, initrd string, err error) {
 			return "", nil
 		}
 		u, err := url.Parse(place)
-		if err != nil || !slices.Contains([]string{"http", "https", "tftp"}, u.Scheme) || u.Host == "" || strings.Contains(place, " ") {
-			return "", drivers.Invalid(key, "give a URL with http, https or tftp, or a path below the setting %s", model.FlavorMirror)
+		if err != nil || !slices.Contains([]string{"http", "https", "tftp"}, u.Scheme) ||
+			u.Host == "" || strings.Contains(place, " ") {
+			return "", drivers.Invalid(key, "give a URL with http, https or tftp, or a path below the setting %s",
+				model.FlavorMirror)
 		}
 		return place, nil
 	}

@@ -27,7 +27,10 @@ func settingsOf(texts map[string]string) map[string]json.RawMessage {
 
 func testSpec(string) drivers.Spec {
 	return drivers.Spec{
-		Distribution: &drivers.Distribution{Settings: settingsOf(map[string]string{"mirror": "http://mirror/", "vmlinuzPath": "/linux"})},
+		Distribution: &drivers.Distribution{Settings: settingsOf(map[string]string{
+			"mirror":      "http://mirror/",
+			"vmlinuzPath": "/linux",
+		})},
 		Render: func(context.Context, drivers.FileOf, string, map[string]any) ([]byte, error) {
 			return []byte("#!ipxe\n"), nil
 		},
@@ -48,7 +51,9 @@ func TestDriverWithFakeRedfish(t *testing.T) {
 	cutAfter := 0
 	var newest *bmctest.FakeRedfish
 	drivertest.Run(t, drivertest.Subject{
-		Driver: New(), Spec: testSpec, Keeps: true,
+		Driver: New(),
+		Spec:   testSpec,
+		Keeps:  true,
 		Call: func(c drivers.Call) drivers.Call {
 			if fakes[c.Key] == nil {
 				newest = bmctest.NewFakeRedfish(t)
@@ -60,7 +65,9 @@ func TestDriverWithFakeRedfish(t *testing.T) {
 		Cut: func(n int) func() bool {
 			cutAfter = n
 			return func() bool {
-				if m := newest.Machine(); len(m.Boots) == 0 || slices.ContainsFunc(m.Boots, func(target string) bool { return target != "Pxe" }) {
+				if m := newest.Machine(); len(m.Boots) == 0 || slices.ContainsFunc(m.Boots, func(target string) bool {
+					return target != "Pxe"
+				}) {
 					t.Errorf("a cut after message %d gave the boots %v", n, m.Boots)
 				}
 				return newest.Machine().CutAfter == 0
@@ -152,7 +159,10 @@ func TestFakeBMCStartsOneInstallationPerRequestOnceItsPasswordIsRight(t *testing
 func TestCheckNamesEachWrongSettingAndLeavesTheFakeBMCAlone(t *testing.T) {
 	t.Parallel()
 	for key, values := range map[string][]string{
-		keyMAC:           {"", "52:54:00:00:00", "ff:ff:ff:ff:ff:ff", "00:00:00:00:00:00", "52:54:00:00:00:01,", strings.Repeat("52:54:00:00:00:01,", 16) + "52:54:00:00:00:01"},
+		keyMAC: {
+			"", "52:54:00:00:00", "ff:ff:ff:ff:ff:ff", "00:00:00:00:00:00", "52:54:00:00:00:01,",
+			strings.Repeat("52:54:00:00:00:01,", 16) + "52:54:00:00:00:01",
+		},
 		keyFirmware:      {"efi"},
 		"power.password": {"wrong"},
 		"power.type":     {"none", "ilo"},
@@ -166,7 +176,8 @@ func TestCheckNamesEachWrongSettingAndLeavesTheFakeBMCAlone(t *testing.T) {
 			j.call.Settings[key] = model.ToJSON(value)
 			j.spec.Distribution.Settings[key] = model.ToJSON(value)
 			_, findings := j.Check(t.Context(), j.call, j.spec)
-			if m := j.fake.Machine(); len(findings) != 1 || findings[0].Setting != key || findings[0].Temporary || m.On || m.Target != "None" {
+			if m := j.fake.Machine(); len(findings) != 1 || findings[0].Setting != key ||
+				findings[0].Temporary || m.On || m.Target != "None" {
 				t.Errorf("%s = %q: %v; the machine is %+v", key, value, findings, m)
 			}
 		}
@@ -175,7 +186,8 @@ func TestCheckNamesEachWrongSettingAndLeavesTheFakeBMCAlone(t *testing.T) {
 
 func TestWrongAddressIsQuoted(t *testing.T) {
 	t.Parallel()
-	if _, err := parseAddresses("52:54:00:12:34:56,52:54:00:12:34"); err == nil || !strings.Contains(err.Error(), `"52:54:00:12:34" is not`) {
+	if _, err := parseAddresses("52:54:00:12:34:56,52:54:00:12:34"); err == nil ||
+		!strings.Contains(err.Error(), `"52:54:00:12:34" is not`) {
 		t.Error(err)
 	}
 }

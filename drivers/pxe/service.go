@@ -38,8 +38,8 @@ const (
 	requestTimeout = 20 * time.Second
 )
 
-// firstScript identifies the machine, and repeats that for a minute while the cluster has no leader. It takes the URL of the second request.
-// Strings are hexadecimal, since iPXE escapes neither & nor +.
+// firstScript identifies the machine, and repeats that for a minute while the cluster has no leader. It takes the URL
+// of the second request. Strings are hexadecimal, since iPXE escapes neither & nor +.
 const firstScript = `#!ipxe
 set tries:int32 0
 :ask
@@ -52,7 +52,8 @@ goto ask
 imgexec --autofree --replace muster
 `
 
-// diskScript boots from the disk. UEFI cannot do that from iPXE: there the status 1 selects the next boot entry, and 0 would open the setup menu.
+// diskScript boots from the disk. UEFI cannot do that from iPXE: there the status 1 selects the next boot entry, and 0
+// would open the setup menu.
 const diskScript = `#!ipxe
 echo Muster: booting from the disk
 iseq ${platform} efi && exit 1 ||
@@ -72,7 +73,8 @@ type ServiceConfig struct {
 	Log    *slog.Logger
 }
 
-// Service answers machines that boot from the network. It keeps nothing about them, so any number of nodes may serve one network.
+// Service answers machines that boot from the network. It keeps nothing about them, so any number of nodes may serve
+// one network.
 type Service struct {
 	cfg                ServiceConfig
 	http               net.Listener
@@ -89,7 +91,8 @@ func newService(cfg ServiceConfig) *Service {
 func Listen(cfg ServiceConfig) (*Service, error) {
 	for _, name := range []string{BIOSFile, UEFIFile} {
 		if _, err := os.Stat(filepath.Join(cfg.Dir, name)); err != nil {
-			return nil, fmt.Errorf("--pxe-listen needs iPXE; install the package ipxe, or name its directory with --ipxe-dir: %w", err)
+			return nil, fmt.Errorf(
+				"--pxe-listen needs iPXE; install the package ipxe, or name its directory with --ipxe-dir: %w", err)
 		}
 	}
 	s := newService(cfg)
@@ -102,7 +105,8 @@ func Listen(cfg ServiceConfig) (*Service, error) {
 	}
 	if err != nil {
 		s.close()
-		return nil, fmt.Errorf("the ports of --pxe-listen cannot be opened; they need an address of this node, no other server for TFTP, and the capability CAP_NET_BIND_SERVICE: %w", err)
+		return nil, fmt.Errorf("the ports of --pxe-listen cannot be opened; they need an address of this node, "+
+			"no other server for TFTP, and the capability CAP_NET_BIND_SERVICE: %w", err)
 	}
 	return s, nil
 }
@@ -125,7 +129,12 @@ func (s *Service) Serve(ctx context.Context) error {
 	mux := http.NewServeMux()
 	mux.HandleFunc("GET /boot.ipxe", s.serveFirstScript)
 	mux.HandleFunc("GET /machine.ipxe", s.serveScript)
-	web := &http.Server{Handler: mux, ReadTimeout: requestTimeout, WriteTimeout: 2 * requestTimeout, MaxHeaderBytes: 8 << 10}
+	web := &http.Server{
+		Handler:        mux,
+		ReadTimeout:    requestTimeout,
+		WriteTimeout:   2 * requestTimeout,
+		MaxHeaderBytes: 8 << 10,
+	}
 	files := tftp.NewServer(s.sendFile, nil)
 	files.SetTimeout(time.Second)
 	var wg sync.WaitGroup
@@ -168,8 +177,8 @@ func (s *Service) sendFile(name string, to io.ReaderFrom) error {
 	return err
 }
 
-// bootURL returns the start of the address at which one boot asks for its script. It uses the host that the machine has reached, which
-// may be a load balancer.
+// bootURL returns the start of the address at which one boot asks for its script. It uses the host that the machine has
+// reached, which may be a load balancer.
 func (s *Service) bootURL(r *http.Request, id string) string {
 	return "http://" + cmp.Or(r.Host, s.cfg.Address.String()) + "/machine.ipxe?boot=" + url.QueryEscape(id)
 }
@@ -220,8 +229,13 @@ func parseRequest(q url.Values) (r drivers.BootRequest, ok bool) {
 		return string(decoded)
 	}
 	r = drivers.BootRequest{
-		ID: q.Get("boot"), Failed: q.Has("failed"), Firmware: "bios",
-		UUID: q.Get("uuid"), Serial: text("serial"), Manufacturer: text("manufacturer"), Product: text("product"),
+		ID:           q.Get("boot"),
+		Failed:       q.Has("failed"),
+		Firmware:     "bios",
+		UUID:         q.Get("uuid"),
+		Serial:       text("serial"),
+		Manufacturer: text("manufacturer"),
+		Product:      text("product"),
 	}
 	if q.Get("platform") == "efi" {
 		r.Firmware = "uefi"

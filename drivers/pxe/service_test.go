@@ -24,7 +24,8 @@ import (
 const serviceAddress = "10.0.0.5:8069"
 
 func dhcpRequest(kind dhcpv4.MessageType, class string, arch iana.Arch, features ...byte) []byte {
-	req, _ := dhcpv4.New(dhcpv4.WithHwAddr(net.HardwareAddr{2, 0, 0, 0, 0, 1}), dhcpv4.WithMessageType(kind), dhcpv4.WithOption(dhcpv4.OptClientArch(arch)),
+	req, _ := dhcpv4.New(dhcpv4.WithHwAddr(net.HardwareAddr{2, 0, 0, 0, 0, 1}), dhcpv4.WithMessageType(kind),
+		dhcpv4.WithOption(dhcpv4.OptClientArch(arch)),
 		dhcpv4.WithOption(dhcpv4.OptClassIdentifier(class)), dhcpv4.WithGeneric(dhcpv4.OptionEtherboot, features))
 	return req.ToBytes()
 }
@@ -37,11 +38,19 @@ func TestProxyNamesAFileOnlyToFirmware(t *testing.T) {
 		direct bool
 		want   string
 	}{
-		"BIOS":                   {dhcpRequest(discover, firmware, iana.INTEL_X86PC), false, "OFFER undionly.kpxe"},
-		"UEFI":                   {dhcpRequest(discover, firmware, iana.EFI_X86_64), false, "OFFER snponly.efi"},
-		"UEFI with an address":   {dhcpRequest(request, firmware, iana.EFI_BC), true, "ACK snponly.efi"},
-		"iPXE":                   {dhcpRequest(discover, firmware, iana.EFI_X86_64, 177, 1, 0, featureHTTP, 1, 1), false, "OFFER http://10.0.0.5:8069/boot.ipxe"},
-		"iPXE without HTTP":      {dhcpRequest(discover, firmware, iana.INTEL_X86PC, 177, 1, featureHTTP), false, "OFFER undionly.kpxe"},
+		"BIOS":                 {dhcpRequest(discover, firmware, iana.INTEL_X86PC), false, "OFFER undionly.kpxe"},
+		"UEFI":                 {dhcpRequest(discover, firmware, iana.EFI_X86_64), false, "OFFER snponly.efi"},
+		"UEFI with an address": {dhcpRequest(request, firmware, iana.EFI_BC), true, "ACK snponly.efi"},
+		"iPXE": {
+			dhcpRequest(discover, firmware, iana.EFI_X86_64, 177, 1, 0, featureHTTP, 1, 1),
+			false,
+			"OFFER http://10.0.0.5:8069/boot.ipxe",
+		},
+		"iPXE without HTTP": {
+			dhcpRequest(discover, firmware, iana.INTEL_X86PC, 177, 1, featureHTTP),
+			false,
+			"OFFER undionly.kpxe",
+		},
 		"ARM":                    {dhcpRequest(discover, firmware, iana.EFI_ARM64), false, ""},
 		"an installer":           {dhcpRequest(discover, "d-i", iana.INTEL_X86PC), false, ""},
 		"a request for a lease":  {dhcpRequest(request, firmware, iana.INTEL_X86PC), false, ""},
@@ -65,7 +74,8 @@ func FuzzProxyReply(f *testing.F) {
 		if reply == nil {
 			return
 		}
-		if sent, err := dhcpv4.FromBytes(reply.ToBytes()); err != nil || !sent.YourIPAddr.IsUnspecified() || sent.OpCode != dhcpv4.OpcodeBootReply {
+		if sent, err := dhcpv4.FromBytes(reply.ToBytes()); err != nil || !sent.YourIPAddr.IsUnspecified() ||
+			sent.OpCode != dhcpv4.OpcodeBootReply {
 			t.Errorf("the reply is %v, %v", sent, err)
 		}
 	})
@@ -75,7 +85,8 @@ func FuzzBootRequest(f *testing.F) {
 	f.Add("boot=A&mac=52%3A54%3A00%3AAB%3A00%3A01&platform=efi&serial=612062")
 	f.Fuzz(func(t *testing.T, query string) {
 		q, _ := url.ParseQuery(query)
-		if r, ok := parseRequest(q); ok && (len(r.MAC) != 17 || len(r.ID) > maxIDLength || strings.ContainsAny(r.MAC+r.ID, " \n&$")) {
+		if r, ok := parseRequest(q); ok &&
+			(len(r.MAC) != 17 || len(r.ID) > maxIDLength || strings.ContainsAny(r.MAC+r.ID, " \n&$")) {
 			t.Errorf("%q gave %+v", query, r)
 		}
 	})
@@ -83,15 +94,18 @@ func FuzzBootRequest(f *testing.F) {
 
 func TestMachineGetsItsScriptOrTheDiskAndNeverAnError(t *testing.T) {
 	t.Parallel()
-	s := newService(ServiceConfig{Log: slog.New(slog.DiscardHandler), Script: func(_ context.Context, r drivers.BootRequest) ([]byte, error) {
-		switch r.MAC {
-		case "52:54:00:00:00:0a":
-			return []byte(r.Firmware + " " + r.FailureURL), nil
-		case "52:54:00:00:00:0b":
-			return nil, errors.New("the template of a tenant is wrong")
-		}
-		return nil, nil
-	}})
+	s := newService(ServiceConfig{
+		Log: slog.New(slog.DiscardHandler),
+		Script: func(_ context.Context, r drivers.BootRequest) ([]byte, error) {
+			switch r.MAC {
+			case "52:54:00:00:00:0a":
+				return []byte(r.Firmware + " " + r.FailureURL), nil
+			case "52:54:00:00:00:0b":
+				return nil, errors.New("the template of a tenant is wrong")
+			}
+			return nil, nil
+		},
+	})
 	for query, want := range map[string]string{
 		"boot=A&mac=52%3A54%3A00%3A00%3A00%3A0A&platform=efi": "uefi http://example.com/machine.ipxe?boot=A&mac=52:54:00:00:00:0a&failed=1",
 		"boot=A&mac=52:54:00:00:00:0b":                        "no script now: see the node's log\n",
@@ -116,8 +130,12 @@ func TestTFTPSendsOnlyIPXE(t *testing.T) {
 	}
 	s := newService(ServiceConfig{Dir: dir, Log: slog.New(slog.DiscardHandler)})
 	for name, want := range map[string]string{
-		BIOSFile: BIOSFile, "/" + BIOSFile: BIOSFile, BIOSFile + "\xff": BIOSFile,
-		UEFIFile: "", "other": "", "../" + filepath.Base(dir) + "/other": "",
+		BIOSFile:                              BIOSFile,
+		"/" + BIOSFile:                        BIOSFile,
+		BIOSFile + "\xff":                     BIOSFile,
+		UEFIFile:                              "",
+		"other":                               "",
+		"../" + filepath.Base(dir) + "/other": "",
 	} {
 		var sent bytes.Buffer
 		if err := s.sendFile(name, &sent); sent.String() != want || (err == nil) != (want != "") {

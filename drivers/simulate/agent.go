@@ -24,7 +24,10 @@ func (d *Driver) start(m *machine) {
 	}
 	ctx, cancel := context.WithCancel(d.ctx)
 	done := make(chan struct{})
-	m.stop = func() { cancel(); <-done }
+	m.stop = func() {
+		cancel()
+		<-done
+	}
 	log := d.o.Log.With("machine", m.Host)
 	dir := m.dir
 	facts := m.report().Properties
@@ -76,7 +79,14 @@ func (d *Driver) runAgent(ctx context.Context, dir, token string, facts map[stri
 		if err != nil {
 			return err
 		}
-		if err := agent.Enroll(ctx, state, agent.EnrollOptions{Log: log, URLs: d.o.URLs, Token: t, Name: facts["hostname"], Facts: facts, Inventory: machine.Facts()}); err != nil {
+		if err := agent.Enroll(ctx, state, agent.EnrollOptions{
+			Log:       log,
+			URLs:      d.o.URLs,
+			Token:     t,
+			Name:      facts["hostname"],
+			Facts:     facts,
+			Inventory: machine.Facts(),
+		}); err != nil {
 			if ctx.Err() != nil {
 				return nil
 			}
@@ -84,8 +94,15 @@ func (d *Driver) runAgent(ctx context.Context, dir, token string, facts map[stri
 		}
 	}
 	a, err := agent.Open(agent.Options{
-		Log: log, State: state.Dir, Identity: *state.Identity, Key: state.Key, Collections: all, Version: d.o.Version, CheckInterval: d.o.Check,
-		Sensors: sensors(facts), Inventory: machine,
+		Log:           log,
+		State:         state.Dir,
+		Identity:      *state.Identity,
+		Key:           state.Key,
+		Collections:   all,
+		Version:       d.o.Version,
+		CheckInterval: d.o.Check,
+		Sensors:       sensors(facts),
+		Inventory:     machine,
 	})
 	if err != nil {
 		return err

@@ -19,7 +19,8 @@ import (
 //go:embed plugins
 var plugins embed.FS
 
-// inventoryMachine makes up the inventory of a simulated machine. Its hardware and versions depend on its name, so machines differ.
+// inventoryMachine makes up the inventory of a simulated machine. Its hardware and versions depend on its name, so
+// machines differ.
 type inventoryMachine struct {
 	properties  map[string]string
 	seed        [sha256.Size]byte
@@ -28,7 +29,12 @@ type inventoryMachine struct {
 }
 
 func newInventoryMachine(properties map[string]string, collections []resource.Collection) *inventoryMachine {
-	return &inventoryMachine{properties: properties, seed: sha256.Sum256([]byte(properties["hostname"])), booted: time.Now(), collections: collections}
+	return &inventoryMachine{
+		properties:  properties,
+		seed:        sha256.Sum256([]byte(properties["hostname"])),
+		booted:      time.Now(),
+		collections: collections,
+	}
 }
 
 // pick returns this machine's choice for the n-th property.
@@ -46,8 +52,10 @@ func (m *inventoryMachine) Facts() map[string]any {
 	p := m.properties
 	mac := fmt.Sprintf("52:54:00:%02x:%02x:%02x", m.seed[0], m.seed[1], m.seed[2])
 	facts := map[string]any{
-		"osName": p["os"] + " " + p["osVersion"], "osFamily": p["os"], "kernel": m.pick(3, "6.12.38+deb12-amd64", "6.12.48+deb12-amd64"),
-		"cpus": 2 << (m.seed[4] % 3), "cpuModel": "Simulated CPU", "memoryBytes": int64(2<<30) << (m.seed[5] % 4), "swapBytes": 0,
+		"osName": p["os"] + " " + p["osVersion"], "osFamily": p["os"],
+		"kernel": m.pick(3, "6.12.38+deb12-amd64", "6.12.48+deb12-amd64"),
+		"cpus":   2 << (m.seed[4] % 3), "cpuModel": "Simulated CPU",
+		"memoryBytes": int64(2<<30) << (m.seed[5] % 4), "swapBytes": 0,
 		"virtualization": "simulated", "timezone": "Etc/UTC", "bootTime": m.booted.UTC().Format(time.RFC3339),
 		"address": p["ip.eth0"], "mac": mac, "mac.eth0": mac,
 	}
@@ -60,7 +68,10 @@ func (m *inventoryMachine) Facts() map[string]any {
 // Packages implements inventory.Machine: a base system, and what was installed.
 func (m *inventoryMachine) Packages(context.Context) (map[string]string, error) {
 	all := map[string]string{
-		"apt": "3.0.3", "bash": "5.2.37-2", "coreutils": "9.7-3", "libc6": "2.41-12",
+		"apt":            "3.0.3",
+		"bash":           "5.2.37-2",
+		"coreutils":      "9.7-3",
+		"libc6":          "2.41-12",
 		"openssl":        m.pick(6, "3.0.11-1", "3.0.15-1", "3.5.1-1", "3.5.4-1"),
 		"openssh-server": m.pick(7, "1:9.2p1-2", "1:10.0p1-7"),
 		"curl":           m.pick(8, "7.88.1-10", "8.14.1-2"),
@@ -91,10 +102,12 @@ func (m *inventoryMachine) Execute(_ context.Context, argv []string) (sys.Result
 	var out strings.Builder
 	switch f := m.Facts(); argv[0] {
 	case "facter":
-		fmt.Fprintf(&out, "hostname: %q\nipaddress: %q\noperatingsystem: %q\noperatingsystemrelease: %q\nkernelrelease: %q\nprocessorcount: %v\n",
+		fmt.Fprintf(&out, "hostname: %q\nipaddress: %q\noperatingsystem: %q\noperatingsystemrelease: %q\nkernelrelease: "+
+			"%q\nprocessorcount: %v\n",
 			f["hostname"], f["address"], f["os"], f["osVersion"], f["kernel"], f["cpus"])
 	case "ohai":
-		fmt.Fprintf(&out, `{"hostname": %q, "ipaddress": %q, "platform": %q, "platform_version": %q, "kernel": {"release": %q}, "cpu": {"total": %v}}`,
+		fmt.Fprintf(&out,
+			`{"hostname": %q, "ipaddress": %q, "platform": %q, "platform_version": %q, "kernel": {"release": %q}, "cpu": {"total": %v}}`,
 			f["hostname"], f["address"], f["os"], f["osVersion"], f["kernel"], f["cpus"])
 	case "ps":
 		out.WriteString("UID   PID  CMD\nroot    1  /sbin/init\nroot  412  /usr/bin/muster-agent run\n")

@@ -1,5 +1,6 @@
-// Package simulate is a driver for demonstrations and tests. Each of its machines is a real agent that runs in this process, in a
-// directory of its own. Packages, services, users and groups are only recorded, and no program is executed.
+// Package simulate is a driver for demonstrations and tests. Each of its machines is a real agent that runs in this
+// process, in a directory of its own. Packages, services, users and groups are only recorded, and no program is
+// executed.
 package simulate
 
 import (
@@ -56,7 +57,8 @@ type record struct {
 	Properties map[string]string `json:"properties"`
 }
 
-// machine is a simulated machine. Its directory holds the record, the agent's state, and root, the tree that the agent manages.
+// machine is a simulated machine. Its directory holds the record, the agent's state, and root, the tree that the agent
+// manages.
 type machine struct {
 	record
 	dir  string
@@ -159,7 +161,12 @@ func (d *Driver) machine(key string) *machine {
 
 // Describe implements drivers.Driver.
 func (d *Driver) Describe() drivers.Description {
-	return drivers.Description{Name: "Simulation", Text: "machines that are agents in this process", EnrollWithin: 10 * time.Minute, StopWithin: time.Minute}
+	return drivers.Description{
+		Name:         "Simulation",
+		Text:         "machines that are agents in this process",
+		EnrollWithin: 10 * time.Minute,
+		StopWithin:   time.Minute,
+	}
 }
 
 // dirOf returns the directory of a machine. It hashes the key, which may not be a safe file name.
@@ -182,7 +189,9 @@ func (d *Driver) Attach(ctx context.Context, c drivers.Call, s drivers.Spec) (dr
 	return d.create(ctx, c, s, c.Properties)
 }
 
-func (d *Driver) create(ctx context.Context, c drivers.Call, s drivers.Spec, props map[string]string) (drivers.Machine, error) {
+func (d *Driver) create(
+	ctx context.Context, c drivers.Call, s drivers.Spec, props map[string]string,
+) (drivers.Machine, error) {
 	if c.Key == "" || s.Host == "" || s.Token == "" {
 		return drivers.Machine{}, drivers.Final(errors.New("a machine needs a key, a host and a token"))
 	}
@@ -196,7 +205,17 @@ func (d *Driver) create(ctx context.Context, c drivers.Call, s drivers.Spec, pro
 	if _, err := os.Lstat(d.tombstone(c.Key)); err == nil {
 		return drivers.Machine{}, drivers.Final(errors.New("the machine was destroyed"))
 	}
-	m := &machine{dir: d.dirOf(c.Key), record: record{Key: c.Key, Owner: c.Owner, Host: s.Host, Token: s.Token, State: drivers.Running, Properties: facts(c.Key, s.Host, props)}}
+	m := &machine{
+		dir: d.dirOf(c.Key),
+		record: record{
+			Key:        c.Key,
+			Owner:      c.Owner,
+			Host:       s.Host,
+			Token:      s.Token,
+			State:      drivers.Running,
+			Properties: facts(c.Key, s.Host, props),
+		},
+	}
 	if s.Agentless {
 		m.Token = ""
 	}
@@ -213,12 +232,18 @@ func (d *Driver) create(ctx context.Context, c drivers.Call, s drivers.Spec, pro
 	return m.report(), nil
 }
 
-// facts returns the properties of a machine, which its agent also reports as facts. The address is derived from the key.
+// facts returns the properties of a machine, which its agent also reports as facts. The address is derived from the
+// key.
 func facts(key, host string, given map[string]string) map[string]string {
 	sum := sha256.Sum256([]byte(key))
 	out := map[string]string{
-		"hostname": host, "ip.eth0": fmt.Sprintf("10.%d.%d.%d", sum[0], sum[1], 1+sum[2]%254), "architecture": "amd64", "kernelName": "linux",
-		"os": simulated.OS, "osVersion": simulated.OSVersion, "simulated": "true",
+		"hostname":     host,
+		"ip.eth0":      fmt.Sprintf("10.%d.%d.%d", sum[0], sum[1], 1+sum[2]%254),
+		"architecture": "amd64",
+		"kernelName":   "linux",
+		"os":           simulated.OS,
+		"osVersion":    simulated.OSVersion,
+		"simulated":    "true",
 	}
 	maps.Copy(out, given)
 	return out
@@ -236,7 +261,12 @@ func (m *machine) save() error {
 }
 
 func (m *machine) report() drivers.Machine {
-	return drivers.Machine{Handle: filepath.Base(m.dir), State: m.State, Properties: maps.Clone(m.Properties), Booted: m.Token == ""}
+	return drivers.Machine{
+		Handle:     filepath.Base(m.dir),
+		State:      m.State,
+		Properties: maps.Clone(m.Properties),
+		Booted:     m.Token == "",
+	}
 }
 
 // Status implements drivers.Driver.
@@ -279,7 +309,11 @@ func (d *Driver) Power(_ context.Context, c drivers.Call, a drivers.Action) erro
 		return drivers.Final(errors.New("there is no such machine"))
 	}
 	to := map[drivers.Action]drivers.State{
-		drivers.Start: drivers.Running, drivers.Resume: drivers.Running, drivers.Pause: drivers.Paused, drivers.Stop: drivers.Stopped, drivers.Off: drivers.Stopped,
+		drivers.Start:  drivers.Running,
+		drivers.Resume: drivers.Running,
+		drivers.Pause:  drivers.Paused,
+		drivers.Stop:   drivers.Stopped,
+		drivers.Off:    drivers.Stopped,
 		drivers.Reboot: drivers.Running,
 	}[a]
 	if to == "" {
@@ -320,7 +354,11 @@ func (d *Driver) Images(context.Context, drivers.Call) ([]model.Image, error) {
 // ImageParameters implements drivers.Imager.
 func (d *Driver) ImageParameters() []model.Parameter {
 	return []model.Parameter{{
-		Name: "Comment", Key: "comment", Description: "what the image is for", Value: json.RawMessage(`""`), Schema: json.RawMessage(`{"type":"string"}`),
+		Name:        "Comment",
+		Key:         "comment",
+		Description: "what the image is for",
+		Value:       json.RawMessage(`""`),
+		Schema:      json.RawMessage(`{"type":"string"}`),
 	}}
 }
 
@@ -359,7 +397,14 @@ func (d *Driver) Discover(context.Context, drivers.Call) ([]drivers.Found, error
 		if m := d.machine(key); m != nil {
 			t := m.report()
 			out = append(out, drivers.Found{
-				Kind: drivers.KindMachine, ID: key, Name: m.Host, Key: key, Owner: m.Owner, Handle: t.Handle, State: t.State, Properties: t.Properties,
+				Kind:       drivers.KindMachine,
+				ID:         key,
+				Name:       m.Host,
+				Key:        key,
+				Owner:      m.Owner,
+				Handle:     t.Handle,
+				State:      t.State,
+				Properties: t.Properties,
 			})
 		}
 		unlock()

@@ -17,7 +17,12 @@ import (
 
 func open(t *testing.T, o *agenttest.Orchestrator, dir string) *simulate.Driver {
 	t.Helper()
-	d, err := simulate.New(simulate.Options{Dir: dir, URLs: []string{o.URL}, Log: slog.New(slog.DiscardHandler), Version: "test"})
+	d, err := simulate.New(simulate.Options{
+		Dir:     dir,
+		URLs:    []string{o.URL},
+		Log:     slog.New(slog.DiscardHandler),
+		Version: "test",
+	})
 	if err != nil {
 		t.Fatal(err)
 	}
@@ -60,7 +65,8 @@ func TestMachinesOutliveTheProcess(t *testing.T) {
 	first.Close()
 	second := open(t, o, dir)
 	for key, want := range map[string]drivers.State{"on": drivers.Running, "off": drivers.Stopped} {
-		if m, err := second.Status(t.Context(), drivers.Call{Key: key}); err != nil || m.State != want || m.Properties["hostname"] != key {
+		if m, err := second.Status(t.Context(), drivers.Call{Key: key}); err != nil ||
+			m.State != want || m.Properties["hostname"] != key {
 			t.Errorf("machine %s: %+v, %v", key, m, err)
 		}
 	}

@@ -25,8 +25,8 @@ var firstBoot string
 // PlatformFiles returns the templates for a driver's Defaults.
 func PlatformFiles() map[string][]byte { return map[string][]byte{FirstBootFile: []byte(firstBoot)} }
 
-// Render returns the user data of a machine, which is secret: the file of its distribution, or else that of its platform. A copy,
-// whose image has the identity of another machine, gets both.
+// Render returns the user data of a machine, which is secret: the file of its distribution, or else that of its
+// platform. A copy, whose image has the identity of another machine, gets both.
 func Render(ctx context.Context, s drivers.Spec, isCopy bool) ([]byte, error) {
 	if s.Distribution == nil || !slices.Contains(s.Distribution.Files, File) {
 		return s.Render(ctx, drivers.OfPlatform, FirstBootFile, nil)
@@ -42,13 +42,14 @@ func Render(ctx context.Context, s drivers.Spec, isCopy bool) ([]byte, error) {
 	return multipart(script, own), nil
 }
 
-// multipart returns the same message for the same parts, since a repeated call must be equal to the first. cloud-init finds the type
-// of a plain part from its first line.
+// multipart returns the same message for the same parts, since a repeated call must be equal to the first. cloud-init
+// finds the type of a plain part from its first line.
 func multipart(parts ...[]byte) []byte {
 	boundary := fmt.Sprintf("=%.12x", sha256.Sum256(bytes.Join(parts, nil)))
 	message := fmt.Appendf(nil, "Content-Type: multipart/mixed; boundary=%q\nMIME-Version: 1.0\n", boundary)
 	for _, part := range parts {
-		message = fmt.Appendf(message, "\n--%s\nContent-Type: text/plain; charset=utf-8\nContent-Transfer-Encoding: base64\n\n%s\n",
+		message = fmt.Appendf(message,
+			"\n--%s\nContent-Type: text/plain; charset=utf-8\nContent-Transfer-Encoding: base64\n\n%s\n",
 			boundary, base64.StdEncoding.EncodeToString(part))
 	}
 	return fmt.Appendf(message, "\n--%s--\n", boundary)

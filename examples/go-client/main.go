@@ -1,5 +1,5 @@
-// Command go-client shows the typed Go client. It lists the hosts of an environment, gives the environment a setting, and waits
-// until the rollout has reached the hosts.
+// Command go-client shows the typed Go client. It lists the hosts of an environment, gives the environment a setting,
+// and waits until the rollout has reached the hosts.
 //
 //	export MUSTER_API=http://127.0.0.1:8000/api MUSTER_USER=admin MUSTER_PASSWORD_FILE=admin-password
 //	go run ./examples/go-client ORGANIZATION ENVIRONMENT KEY VALUE
@@ -38,7 +38,9 @@ func run(ctx context.Context, args []string, getenv func(string) string, out io.
 		return fmt.Errorf("read MUSTER_PASSWORD_FILE: %w", err)
 	}
 	c, err := client.New(client.Config{
-		URL: getenv("MUSTER_API"), User: getenv("MUSTER_USER"), Password: strings.TrimSpace(string(password)),
+		URL:      getenv("MUSTER_API"),
+		User:     getenv("MUSTER_USER"),
+		Password: strings.TrimSpace(string(password)),
 		RetryFor: 30 * time.Second, // writes survive the election of a new leader
 	})
 	if err != nil {
@@ -58,7 +60,8 @@ func run(ctx context.Context, args []string, getenv func(string) string, out io.
 	c, rollout := c.TrackRollout()
 	settings := []model.Setting{{Key: key, Value: model.ToJSON(value)}}
 	// This creates the setting or replaces its value. Without WithNoDelete it would delete all others.
-	if _, err := c.SetEnvironmentSettings(ctx, org, env, model.SettingBulk{Settings: &settings}, client.WithNoDelete(true)); err != nil {
+	if _, err := c.SetEnvironmentSettings(ctx, org, env, model.SettingBulk{Settings: &settings},
+		client.WithNoDelete(true)); err != nil {
 		return fmt.Errorf("set %s: %w", key, err)
 	}
 

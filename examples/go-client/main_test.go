@@ -19,8 +19,8 @@ func check(t *testing.T, err error) {
 	}
 }
 
-// startSite starts a node and the agent of host web1, whose application writes the setting greeting to a file. It returns the path of
-// that file.
+// startSite starts a node and the agent of host web1, whose application writes the setting greeting to a file. It
+// returns the path of that file.
 func startSite(t *testing.T) (s *site.Site, file string) {
 	ctx := t.Context()
 	root := t.TempDir()
@@ -31,7 +31,10 @@ func startSite(t *testing.T) (s *site.Site, file string) {
 	check(t, err)
 	_, err = c.CreateOrganization(ctx, model.Organization{Name: s.Org})
 	check(t, err)
-	_, err = c.CreateEnvironment(ctx, s.Org, model.Environment{Name: s.Env, Settings: []model.Setting{{Key: "name", Value: model.ToJSON("world")}}})
+	_, err = c.CreateEnvironment(ctx, s.Org, model.Environment{
+		Name:     s.Env,
+		Settings: []model.Setting{{Key: "name", Value: model.ToJSON("world")}},
+	})
 	check(t, err)
 	token, err := s.EnrollToken(ctx, 1)
 	check(t, err)
@@ -43,10 +46,16 @@ func startSite(t *testing.T) (s *site.Site, file string) {
 	})
 
 	_, err = c.CreateApplication(ctx, s.Org, model.Application{
-		Name:       "motd",
-		Files:      []model.File{{Name: "motd", Path: "/motd"}},
-		Parameters: []model.Parameter{{Name: "greeting", Key: "greeting", Value: model.ToJSON("Hi")}, {Name: "name", Key: "name", Value: model.ToJSON("nobody")}},
-		Handlers:   []model.Handler{{On: []string{"greeting"}, Do: []model.Action{{Action: "update", Resource: "file://motd"}}}},
+		Name:  "motd",
+		Files: []model.File{{Name: "motd", Path: "/motd"}},
+		Parameters: []model.Parameter{
+			{Name: "greeting", Key: "greeting", Value: model.ToJSON("Hi")},
+			{Name: "name", Key: "name", Value: model.ToJSON("nobody")},
+		},
+		Handlers: []model.Handler{{
+			On: []string{"greeting"},
+			Do: []model.Action{{Action: "update", Resource: "file://motd"}},
+		}},
 	})
 	check(t, err)
 	check(t, c.UploadApplicationFile(ctx, s.Org, "motd", "motd", []byte("${greeting}, ${name}\n")))
@@ -57,10 +66,15 @@ func startSite(t *testing.T) (s *site.Site, file string) {
 
 func TestSettingIsOnTheMachineWhenTheProgramEnds(t *testing.T) {
 	s, file := startSite(t)
-	env := map[string]string{"MUSTER_API": s.Nodes[0].API(), "MUSTER_USER": "admin", "MUSTER_PASSWORD_FILE": s.AdminPasswordFile()}
+	env := map[string]string{
+		"MUSTER_API":           s.Nodes[0].API(),
+		"MUSTER_USER":          "admin",
+		"MUSTER_PASSWORD_FILE": s.AdminPasswordFile(),
+	}
 	for _, greeting := range []string{"Hello", "Goodbye"} { // the setting is created, then replaced
 		var out strings.Builder
-		check(t, run(t.Context(), []string{s.Org, s.Env, "greeting", greeting}, func(name string) string { return env[name] }, &out))
+		check(t, run(t.Context(), []string{s.Org, s.Env, "greeting", greeting},
+			func(name string) string { return env[name] }, &out))
 		if want := "web1 [motd]\nhosts changed: 1\n"; out.String() != want {
 			t.Errorf("the program printed %q, want %q", out.String(), want)
 		}

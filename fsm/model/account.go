@@ -6,8 +6,8 @@ import (
 	"time"
 )
 
-// SessionRow is a login session: of a browser, which sends a cookie, or of a client, which sends a JWT. Both are signed with a
-// login key and name the row, so deleting the row ends the session.
+// SessionRow is a login session: of a browser, which sends a cookie, or of a client, which sends a JWT. Both are signed
+// with a login key and name the row, so deleting the row ends the session.
 type SessionRow struct {
 	ID          string    `json:"id"`
 	UserID      string    `json:"userId"`
@@ -102,8 +102,8 @@ func (*TOTPRow) Ranges() []string { return nil }
 // Parent returns the user.
 func (t *TOTPRow) Parent() (table, key string) { return "user", t.UserID }
 
-// LastUseRow records when an application key or session was last used. It is a separate row, so that using a key does not
-// conflict with editing it.
+// LastUseRow records when an application key or session was last used. It is a separate row, so that using a key does
+// not conflict with editing it.
 type LastUseRow struct {
 	ID      string    `json:"id"` // of the key or session
 	Time    time.Time `json:"time"`
@@ -196,8 +196,8 @@ func IdentityKey(issuer, subject string) string {
 // IdentitiesOf returns the range of a user's identities.
 func IdentitiesOf(userID string) string { return "user/" + userID }
 
-// InvitationRow is a group membership that a user has to accept. It grants nothing, and it is the same whether there is an account
-// with this name or not.
+// InvitationRow is a group membership that a user has to accept. It grants nothing, and it is the same whether there is
+// an account with this name or not.
 type InvitationRow struct {
 	ID         string    `json:"id"`
 	Owner      Owner     `json:"owner"`
@@ -216,7 +216,12 @@ func (i *InvitationRow) Key() string { return i.ID }
 
 // Ranges returns the invitations of the group, its owner, the organization and the user name.
 func (i *InvitationRow) Ranges() []string {
-	return []string{InvitationsTo(i.Owner.ID, i.Group), InvitationsBelow(i.Owner.ID), InvitationsOf(i.Owner.OrgID), InvitationsFor(i.Username)}
+	return []string{
+		InvitationsTo(i.Owner.ID, i.Group),
+		InvitationsBelow(i.Owner.ID),
+		InvitationsOf(i.Owner.OrgID),
+		InvitationsFor(i.Username),
+	}
 }
 
 // Parent returns the owner of the group.

@@ -45,7 +45,8 @@ const (
 	SubjectLock        = "lock"
 )
 
-// Subjects returns what the action writes in the description of a host. Of two writes with a common subject, the later one holds.
+// Subjects returns what the action writes in the description of a host. Of two writes with a common subject, the later
+// one holds.
 func (a *HostAction) Subjects() (all []string) {
 	switch a.Action {
 	case "set", "unset":
@@ -73,7 +74,8 @@ func (a *HostAction) Subjects() (all []string) {
 	case "lock", "unlock":
 		return []string{SubjectLock}
 	case "power":
-		if slices.Contains([]MachineAction{ActionStart, ActionStop, ActionOff, ActionPause, ActionResume}, MachineAction(a.Verb)) {
+		if slices.Contains([]MachineAction{ActionStart, ActionStop, ActionOff, ActionPause, ActionResume},
+			MachineAction(a.Verb)) {
 			return []string{SubjectPower}
 		}
 	}
@@ -121,7 +123,8 @@ const (
 	ArgumentJSON    ArgumentType = "json"
 )
 
-// ActionRequest asks for an action on the hosts that match a selector, or on the named ones, or on the named ones that match.
+// ActionRequest asks for an action on the hosts that match a selector, or on the named ones, or on the named ones that
+// match.
 type ActionRequest struct {
 	HostAction
 	Q      string   `json:"q,omitempty"`       // selector of the hosts

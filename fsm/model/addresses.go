@@ -16,7 +16,8 @@ func IsAddress(on string) bool {
 // FollowsResources reports whether a handler runs when a resource changes on the machine.
 func (h *Handler) FollowsResources() bool { return slices.ContainsFunc(h.On, IsAddress) }
 
-// Addresses returns what the handlers of an expanded application may call a resource, also one that it no longer declares.
+// Addresses returns what the handlers of an expanded application may call a resource, also one that it no longer
+// declares.
 func (a *Application) Addresses(ref ResourceRef) []string {
 	tree, inTree := TreeOf(ref.Name)
 	declared := InstanceOf(ref.Name)
@@ -25,7 +26,8 @@ func (a *Application) Addresses(ref ResourceRef) []string {
 		return []string{"file://" + ref.Name, "tree://" + tree}
 	case ref.Type == TypeFiles:
 		return []string{"file://" + declared}
-	case ref.Type == TypeDirectories && (inTree || !slices.ContainsFunc(a.Directories, func(d Directory) bool { return d.Name == tree })):
+	case ref.Type == TypeDirectories &&
+		(inTree || !slices.ContainsFunc(a.Directories, func(d Directory) bool { return d.Name == tree })):
 		return []string{"tree://" + tree}
 	case ref.Type == TypePackages:
 		return []string{"package://" + ref.Name}
@@ -35,14 +37,16 @@ func (a *Application) Addresses(ref ResourceRef) []string {
 	return nil
 }
 
-// validateReactions refuses the handlers and commands of a document that would never have an effect. The document may be a template.
+// validateReactions refuses the handlers and commands of a document that would never have an effect. The document may
+// be a template.
 func (a *Application) validateReactions(c *checker) {
 	executed := map[string]bool{}
 	anyExecuted := false
 	for i, h := range a.Handlers {
 		for j, do := range h.Do {
 			if do.Action == "update" && h.FollowsResources() {
-				c.fail("handlers[%d].do[%d]: update has no effect after a resource has changed, since all resources are kept as described: remove it", i, j)
+				c.fail("handlers[%d].do[%d]: update has no effect after a resource has changed, since all resources are kept as "+
+					"described: remove it", i, j)
 			}
 			executed[do.Resource] = executed[do.Resource] || do.Action != "update"
 			anyExecuted = anyExecuted || collection.IsTemplate(do.Resource)

@@ -103,8 +103,8 @@ func (*Presence) Ranges() []string { return nil }
 // Parent returns the agent.
 func (p *Presence) Parent() (table, key string) { return "agent", p.AgentID }
 
-// AlertMark is the row of the last recorded alert of a resource. Brokers repeat and reorder messages, and an older alert must not
-// replace a newer one.
+// AlertMark is the row of the last recorded alert of a resource. Brokers repeat and reorder messages, and an older
+// alert must not replace a newer one.
 type AlertMark struct {
 	AgentID  string    `json:"agentId"`
 	Resource string    `json:"resource"` // digest of collection and resource
@@ -127,7 +127,8 @@ func (m *AlertMark) Parent() (table, key string) { return "agent", m.AgentID }
 // AlertMarksOf returns the range of an agent's alert marks.
 func AlertMarksOf(agentID string) string { return "agent/" + agentID }
 
-// EnrollToken is the row of a token that lets machines enroll in one environment. It contains only the public key of the token.
+// EnrollToken is the row of a token that lets machines enroll in one environment. It contains only the public key of
+// the token.
 type EnrollToken struct {
 	ID        string    `json:"id"`
 	OrgID     string    `json:"orgId"`
@@ -162,7 +163,8 @@ func (t *EnrollToken) Parent() (table, key string) { return "environment", t.Env
 // EnrollTokensOf returns the range of an environment's enrollment tokens.
 func EnrollTokensOf(envID string) string { return ObjectsOf(envID) }
 
-// OrgKey is the row of the keys with which an organization talks to its agents. All but Public is secret: never shown, logged or exported.
+// OrgKey is the row of the keys with which an organization talks to its agents. All but Public is secret: never shown,
+// logged or exported.
 type OrgKey struct {
 	OrgID       string        `json:"orgId"`
 	Public      OrgPublicKeys `json:"public"`
@@ -205,8 +207,8 @@ func (k *OrgKey) Ranges() []string {
 // Parent returns the organization.
 func (k *OrgKey) Parent() (table, key string) { return "organization", k.OrgID }
 
-// Order is the row of an order. It is written before the order is published, and contains what a later leader needs to publish
-// it again.
+// Order is the row of an order. It is written before the order is published, and contains what a later leader needs to
+// publish it again.
 type Order struct {
 	ID       string    `json:"id"`
 	AgentID  string    `json:"agentId"`

@@ -7,7 +7,8 @@ import (
 	"sync"
 )
 
-// Application is the document of contract section 3.5. It is returned as it was given, except for the fields that the server sets.
+// Application is the document of contract section 3.5. It is returned as it was given, except for the fields that the
+// server sets.
 type Application struct {
 	UUID          string          `json:"uuid"`
 	Version       int             `json:"version"`
@@ -44,15 +45,17 @@ func (a Application) MarshalJSON() ([]byte, error) {
 	none := []any{}
 	return marshalPreserved(&a, map[string]any{
 		"description": "", "locked": false, "canPull": a.canPull, "canPush": false,
-		"packages": none, "services": none, "files": none, "directories": none, "users": none, "groups": none, "repositories": none,
+		"packages": none, "services": none, "files": none, "directories": none,
+		"users": none, "groups": none, "repositories": none,
 		"parameters": none, "handlers": none,
 	})
 }
 
-// Resources returns everything that an application declares, with the entries of expanded trees. Each collection comes after those that
-// it may need.
+// Resources returns everything that an application declares, with the entries of expanded trees. Each collection comes
+// after those that it may need.
 func (a *Application) Resources() []Resource {
-	out := make([]Resource, 0, len(a.Groups)+len(a.Users)+len(a.Repositories)+len(a.Packages)+len(a.Directories)+len(a.Files)+len(a.Services))
+	out := make([]Resource, 0,
+		len(a.Groups)+len(a.Users)+len(a.Repositories)+len(a.Packages)+len(a.Directories)+len(a.Files)+len(a.Services))
 	out = a.appendGroups(out, false)
 	out = appendResources(out, a.Users)
 	out = a.appendGroups(out, true)
@@ -183,7 +186,8 @@ type FileState struct {
 	Content string `json:"content,omitempty"` // digest; "": nothing was uploaded yet
 }
 
-// ApplicationRow is the row of an application: its document without the server's fields, and the state of its files and parameters by name.
+// ApplicationRow is the row of an application: its document without the server's fields, and the state of its files and
+// parameters by name.
 type ApplicationRow struct {
 	Templated
 	Document  Application          `json:"document"`

@@ -152,7 +152,8 @@ type Action struct {
 	preserved
 }
 
-// Handler runs its actions in order when a setting or a resource in its on list changes, and for _install and _uninstall.
+// Handler runs its actions in order when a setting or a resource in its on list changes, and for _install and
+// _uninstall.
 type Handler struct {
 	Name string   `json:"name"` // needed to run it by hand with `muster host run-handler`
 	On   []string `json:"on"`   // keys of settings, `_install` and `_uninstall`; in format 2 also `file://NAME`, `tree://NAME`, `package://NAME` and `resource://COLLECTION/NAME`

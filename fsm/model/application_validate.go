@@ -18,10 +18,12 @@ func (a *Application) Validate() error {
 		files += len(t.files) + max(len(t.directories)-1, 0) // without the top directory
 	}
 	if files > MaxFiles {
-		return Errorf(TooLarge, "application %q would have %d files, counting all entries of its trees, but the maximum is %d: move some to another application", a.Name, files, MaxFiles)
+		return Errorf(TooLarge, "application %q would have %d files, counting all entries of its trees, "+
+			"but the maximum is %d: move some to another application", a.Name, files, MaxFiles)
 	}
 	if len(a.Entries) > MaxEntries {
-		return Errorf(TooLarge, "application %q lists %d resources, but the maximum is %d: move some to another application", a.Name, len(a.Entries), MaxEntries)
+		return Errorf(TooLarge, "application %q lists %d resources, but the maximum is %d: move some to another application",
+			a.Name, len(a.Entries), MaxEntries)
 	}
 	var c checker
 	a.validateReactions(&c)
@@ -166,8 +168,8 @@ func (c *checker) number(kind, name, field string, v *int) {
 	}
 }
 
-// system checks a name that is used in commands and system files: it begins with a letter, digit or underscore, and may also
-// contain the given punctuation.
+// system checks a name that is used in commands and system files: it begins with a letter, digit or underscore, and may
+// also contain the given punctuation.
 func (c *checker) system(kind, name, punctuation, last string) {
 	if name == "" {
 		c.fail("%s: name is missing: give one", kind)
@@ -176,7 +178,8 @@ func (c *checker) system(kind, name, punctuation, last string) {
 	for i, r := range strings.TrimSuffix(name, last) {
 		word := (r >= 'a' && r <= 'z') || (r >= 'A' && r <= 'Z') || (r >= '0' && r <= '9') || r == '_'
 		if !word && (i == 0 || !strings.ContainsRune(punctuation, r)) {
-			c.fail("%s: name %q cannot contain %q there: use letters, digits and %s", kind, name, r, strings.Join(strings.Split(punctuation, ""), " "))
+			c.fail("%s: name %q cannot contain %q there: use letters, digits and %s", kind, name, r,
+				strings.Join(strings.Split(punctuation, ""), " "))
 			return
 		}
 	}
@@ -219,9 +222,13 @@ func checkPath(kind, name, field, where string) error {
 	case !path.IsAbs(where):
 		return Errorf(Invalid, "%s %q: %s is %q: it must be absolute, beginning with /", kind, name, field, where)
 	case path.Clean(where) != where && path.Clean(where)+"/" != where:
-		return Errorf(Invalid, "%s %q: %s is %q: write it without . .. and double slashes, as %s", kind, name, field, where, path.Clean(where))
-	case len(where) > 4095 || slices.ContainsFunc(strings.Split(where, "/"), func(part string) bool { return len(part) > maxName }):
-		return Errorf(Invalid, "%s %q: %s is too long: Linux allows 4095 bytes, and %d between two slashes", kind, name, field, maxName)
+		return Errorf(Invalid, "%s %q: %s is %q: write it without . .. and double slashes, as %s",
+			kind, name, field, where, path.Clean(where))
+	case len(where) > 4095 || slices.ContainsFunc(strings.Split(where, "/"), func(part string) bool {
+		return len(part) > maxName
+	}):
+		return Errorf(Invalid, "%s %q: %s is too long: Linux allows 4095 bytes, and %d between two slashes",
+			kind, name, field, maxName)
 	case strings.ContainsAny(where, "\x00\n"):
 		return Errorf(Invalid, "%s %q: %s contains a line end or a zero byte: remove it", kind, name, field)
 	}
@@ -285,16 +292,23 @@ func (a *Application) validateHandler(c *checker, i int) {
 func (a *Application) validateAction(c *checker, label string, do Action) {
 	kind, name, ok := do.Target()
 	if !ok {
-		c.fail("%s: resource is %q: write file://NAME or service://NAME, or tree://NAME for a whole tree, or resource://COLLECTION/NAME", label, do.Resource)
+		c.fail("%s: resource is %q: write file://NAME or service://NAME, or tree://NAME for a whole tree, "+
+			"or resource://COLLECTION/NAME", label, do.Resource)
 		return
 	}
-	allowed := map[string]string{"execute": "file or command", "update": "file, tree, resource or service", "restart": "service", "reload": "service"}
+	allowed := map[string]string{
+		"execute": "file or command",
+		"update":  "file, tree, resource or service",
+		"restart": "service",
+		"reload":  "service",
+	}
 	tree, inTree := TreeOf(name)
 	with, known := allowed[do.Action]
 	switch {
 	case !known:
 		c.fail("%s: action is %q: use execute, update, restart or reload", label, do.Action)
-	case !strings.Contains(with, kind) && (do.Action != "execute" || !strings.HasPrefix(do.Resource, "resource://commands/")):
+	case !strings.Contains(with, kind) &&
+		(do.Action != "execute" || !strings.HasPrefix(do.Resource, "resource://commands/")):
 		c.fail("%s: action %s goes with a %s, not with %s", label, do.Action, with, do.Resource)
 	case kind == "resource" && a.Entry(name) == nil:
 		c.fail("%s names the resource %q, which the application does not have: write resource://COLLECTION/NAME", label, name)
@@ -306,6 +320,7 @@ func (a *Application) validateAction(c *checker, label string, do Action) {
 	case kind == "file" && do.Action == "execute" && a.File(name).Ensure == Absent:
 		c.fail("%s executes the file %q, which is absent: remove the action, or use when", label, name)
 	case kind == "service" && a.Service(name) == nil:
-		c.fail("%s names the service %q, which the application does not have: add it to services, without enabled if another application runs it, or correct the name", label, name)
+		c.fail("%s names the service %q, which the application does not have: "+
+			"add it to services, without enabled if another application runs it, or correct the name", label, name)
 	}
 }

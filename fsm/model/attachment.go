@@ -2,7 +2,8 @@ package model
 
 import "time"
 
-// Attachment is the common part of the rows of a host's platform context and distribution context. A host has at most one of each.
+// Attachment is the common part of the rows of a host's platform context and distribution context. A host has at most
+// one of each.
 type Attachment struct {
 	ID      string `json:"id"`
 	OrgID   string `json:"orgId"`

@@ -8,8 +8,8 @@ import (
 // AuditLogOf returns the name of an organization's audit log; that of the site is AuditSite.
 func AuditLogOf(orgID string) string { return auditLogs + orgID }
 
-// AuditSite is the audit log of what belongs to no organization: users, sessions, the cluster, and the creation and deletion of
-// organizations.
+// AuditSite is the audit log of what belongs to no organization: users, sessions, the cluster, and the creation and
+// deletion of organizations.
 const AuditSite = auditLogs + "site"
 
 // The other logs of an organization (contract section 2.1, logs).

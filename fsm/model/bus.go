@@ -22,7 +22,8 @@ type BrokerProblem struct {
 	Since  time.Time   `json:"since"`
 }
 
-// BusRow is the only row of its table. It holds what the leader found out about the brokers, which only the leader is connected to.
+// BusRow is the only row of its table. It holds what the leader found out about the brokers, which only the leader is
+// connected to.
 type BusRow struct {
 	Problems []BrokerProblem `json:"problems,omitempty"` // by name
 	Down     bool            `json:"down,omitempty"`     // no broker works

@@ -11,8 +11,8 @@ func (*Change) Table() string { return "change" }
 // Key returns the change's id.
 func (c *Change) Key() string { return c.ID }
 
-// Ranges returns the changes of the host and the unique number there; for an open change also all open ones and those of the
-// host; for a failed one those of the host that failed.
+// Ranges returns the changes of the host and the unique number there; for an open change also all open ones and those
+// of the host; for a failed one those of the host that failed.
 func (c *Change) Ranges() []string {
 	r := []string{ChangesOf(c.HostID), ChangeNumbered(c.HostID, c.OrderNum)}
 	if !c.Done {
@@ -50,7 +50,8 @@ type ChangeCounter struct {
 	Oldest int `json:"oldest,omitempty"`
 	// Planned is the sequence of the last deferred plan whose changes the host has.
 	Planned uint64 `json:"planned,omitempty"`
-	// Secrets are the owners of all secrets that files rendered for the host have read. A program may print them long after.
+	// Secrets are the owners of all secrets that files rendered for the host have read. A program may print them long
+	// after.
 	Secrets []Owner `json:"secrets,omitempty"`
 }
 

@@ -49,8 +49,8 @@ type ComplianceRow struct {
 	Output      DriftOutput     `json:"output,omitzero"`
 }
 
-// DriftOutput has the errors of a host with secrets, in which its programs may have printed some. The other fields of the row have a
-// placeholder instead.
+// DriftOutput has the errors of a host with secrets, in which its programs may have printed some. The other fields of
+// the row have a placeholder instead.
 type DriftOutput struct {
 	Check      string `json:"check,omitempty"`
 	Correction string `json:"correction,omitempty"`
@@ -59,8 +59,8 @@ type DriftOutput struct {
 // Table names the table of compliance errors.
 func (*ComplianceRow) Table() string { return "drift" }
 
-// Key is made of the host's id and a digest of the application's id or name, the collection word and the resource's name. It is short
-// whatever the name is, since one commit has to delete all errors of a host.
+// Key is made of the host's id and a digest of the application's id or name, the collection word and the resource's
+// name. It is short whatever the name is, since one commit has to delete all errors of a host.
 func (c *ComplianceRow) Key() string {
 	app := c.AppID
 	if app == "" {
@@ -91,14 +91,14 @@ const (
 	TypeDirectories  = "directories"
 )
 
-// HasFreeText reports whether the observed state of a collection's resources can have any text, such as a secret that somebody wrote on
-// the machine.
+// HasFreeText reports whether the observed state of a collection's resources can have any text, such as a secret that
+// somebody wrote on the machine.
 func HasFreeText(word string) bool {
 	return word == TypeUsers || word == TypeRepositories || IsEntryType(word)
 }
 
-// ResourceType returns the type in a compliance error for a collection, one of the six in contract section 3.6. Directories and
-// other collections are shown as files, because the published client fails on unknown types.
+// ResourceType returns the type in a compliance error for a collection, one of the six in contract section 3.6.
+// Directories and other collections are shown as files, because the published client fails on unknown types.
 func ResourceType(word string) string {
 	switch word {
 	case TypeServices:

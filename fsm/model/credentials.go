@@ -5,12 +5,12 @@ import (
 	"strings"
 )
 
-// Hidden reports whether only readers of secrets may see the value of a header or parameter: it is marked as secret, or its name
-// suggests it.
+// Hidden reports whether only readers of secrets may see the value of a header or parameter: it is marked as secret, or
+// its name suggests it.
 func (p Pair) Hidden() bool { return p.Secret || CredentialName(p.Name) }
 
-// CredentialName reports whether the name of a header or query parameter suggests credentials: Authorization, Cookie, X-Api-Key,
-// and names that contain token, secret or password. It ignores case and dashes.
+// CredentialName reports whether the name of a header or query parameter suggests credentials: Authorization, Cookie,
+// X-Api-Key, and names that contain token, secret or password. It ignores case and dashes.
 func CredentialName(name string) bool {
 	name = strings.Map(func(r rune) rune {
 		if r == '-' || r == '_' || r == '.' || r == ' ' {
@@ -21,7 +21,10 @@ func CredentialName(name string) bool {
 	if slices.Contains([]string{"auth", "key", "sig", "signature", "sid", "pw", "pwd"}, name) {
 		return true
 	}
-	for _, part := range []string{"authorization", "cookie", "apikey", "token", "secret", "passw", "passphrase", "credential", "accesskey", "privatekey", "authkey", "xauth", "session"} {
+	for _, part := range []string{
+		"authorization", "cookie", "apikey", "token", "secret", "passw", "passphrase", "credential", "accesskey",
+		"privatekey", "authkey", "xauth", "session",
+	} {
 		if strings.Contains(name, part) {
 			return true
 		}

@@ -8,9 +8,12 @@ import (
 
 func TestCredentialNames(t *testing.T) {
 	for name, want := range map[string]bool{
-		"Authorization": true, "authorization": true, "Proxy-Authorization": true, "Cookie": true, "X-Api-Key": true, "x_api_key": true, "apikey": true,
-		"X-Gitlab-Token": true, "X-Vault-Token": true, "client_secret": true, "PASSWORD": true, "passwd": true, "key": true, "X-Auth": true, "auth": true,
-		"Content-Type": false, "Accept": false, "X-Request-Id": false, "monkey": false, "author": false, "keyboard": false, "": false, "X-Event": false,
+		"Authorization": true, "authorization": true, "Proxy-Authorization": true, "Cookie": true,
+		"X-Api-Key": true, "x_api_key": true, "apikey": true,
+		"X-Gitlab-Token": true, "X-Vault-Token": true, "client_secret": true, "PASSWORD": true, "passwd": true,
+		"key": true, "X-Auth": true, "auth": true,
+		"Content-Type": false, "Accept": false, "X-Request-Id": false, "monkey": false, "author": false,
+		"keyboard": false, "": false, "X-Event": false,
 	} {
 		if got := model.CredentialName(name); got != want {
 			t.Errorf("%q: %v", name, got)

@@ -12,16 +12,17 @@ const (
 	cronYears = 9   // how far ahead Next searches: there can be eight years between two 29ths of February
 )
 
-// ParseCron parses a cron expression with the five fields of crontab(5), in UTC: minute, hour, day of the month, month and day of
-// the week. If both days are given, either matches. Errors are Invalid and name the field. Next of the schedule returns the zero
-// time if no such minute follows.
+// ParseCron parses a cron expression with the five fields of crontab(5), in UTC: minute, hour, day of the month, month
+// and day of the week. If both days are given, either matches. Errors are Invalid and name the field. Next of the
+// schedule returns the zero time if no such minute follows.
 func ParseCron(text string) (cron.Schedule, error) {
 	if len(text) > maxCron {
 		return nil, Errorf(Invalid, "cron has %d bytes: give at most %d", len(text), maxCron)
 	}
 	parts := strings.Fields(text)
 	if len(parts) != 5 {
-		return nil, Errorf(Invalid, "cron is %q, which has %d fields: give five, minute, hour, day of the month, month and day of the week, such as \"30 4 * * mon\"", text, len(parts))
+		return nil, Errorf(Invalid, "cron is %q, which has %d fields: give five, minute, hour, day of the month, "+
+			"month and day of the week, such as \"30 4 * * mon\"", text, len(parts))
 	}
 	for i, field := range []struct {
 		name, values string
@@ -31,7 +32,9 @@ func ParseCron(text string) (cron.Schedule, error) {
 		{"month", "1 to 12", cron.Month}, {"day of the week", "0 to 7", cron.Dow},
 	} {
 		if _, err := cron.MustNewParser(field.option).Parse(parts[i]); err != nil {
-			return nil, Errorf(Invalid, "cron: the %s %q is invalid: give numbers from %s, ranges as 1-5, lists as 1,3, steps as */10, or *", field.name, parts[i], field.values)
+			return nil, Errorf(Invalid,
+				"cron: the %s %q is invalid: give numbers from %s, ranges as 1-5, lists as 1,3, steps as */10, or *",
+				field.name, parts[i], field.values)
 		}
 	}
 	const crontab = cron.Minute | cron.Hour | cron.Dom | cron.Month | cron.Dow | cron.DowOrDom | cron.StepWildcard

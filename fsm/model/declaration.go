@@ -7,12 +7,12 @@ import (
 	"strings"
 )
 
-// Format2 is the Format of an application that is a template: Expand makes the application of a host from it. The result keeps the
-// format.
+// Format2 is the Format of an application that is a template: Expand makes the application of a host from it. The
+// result keeps the format.
 const Format2 = 2
 
-// Declaration says for which hosts, and how often, an application of format 2 declares a resource. Expand evaluates and removes both
-// fields.
+// Declaration says for which hosts, and how often, an application of format 2 declares a resource. Expand evaluates and
+// removes both fields.
 type Declaration struct {
 	When json.RawMessage `json:"when,omitempty"` // format 2: the resource is declared only if this gives true
 	Each json.RawMessage `json:"each,omitempty"` // format 2: a list or an object; the resource is declared once for each `item`
@@ -46,8 +46,8 @@ func BindingOf(r Resource) Binding {
 // maxInstanceKey is how many bytes of a key the name of an instance has.
 const maxInstanceKey = 64
 
-// InstanceName returns the name of a resource that is declared with each: NAME[KEY]. A key that cannot be part of a name is simplified,
-// and gets a digest so that it stays unique.
+// InstanceName returns the name of a resource that is declared with each: NAME[KEY]. A key that cannot be part of a
+// name is simplified, and gets a digest so that it stays unique.
 func InstanceName(declared, key string) string {
 	if len(key) > maxInstanceKey || CheckName("key", key) != nil {
 		simple := strings.Map(func(r rune) rune {
@@ -61,8 +61,8 @@ func InstanceName(declared, key string) string {
 	return declared + "[" + key + "]"
 }
 
-// InstanceOf returns the declared name of an instance, such as "site" for "site[shop]", and any other name as it is. Use it only for
-// format 2, whose declared names contain no bracket.
+// InstanceOf returns the declared name of an instance, such as "site" for "site[shop]", and any other name as it is.
+// Use it only for format 2, whose declared names contain no bracket.
 func InstanceOf(name string) string {
 	if declared, _, ok := strings.Cut(name, "["); ok && strings.HasSuffix(name, "]") && !strings.Contains(declared, "/") {
 		return declared
@@ -73,7 +73,8 @@ func InstanceOf(name string) string {
 // maxPlainKey is how many bytes of a key the id of an instance has.
 const maxPlainKey = 24
 
-// plainName returns NAME-KEY for the name of an instance. Ids of entries become names of files and units, which allow few characters.
+// plainName returns NAME-KEY for the name of an instance. Ids of entries become names of files and units, which allow
+// few characters.
 func plainName(instance string) string {
 	declared, key, _ := strings.Cut(strings.TrimSuffix(instance, "]"), "[")
 	simple := strings.Map(func(r rune) rune {

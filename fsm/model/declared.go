@@ -93,7 +93,8 @@ func (p part) expands(field string) bool {
 	if field == "name" {
 		return !slices.Contains([]string{"files", "resources", "trees", "handlers"}, p.list)
 	}
-	return !slices.Contains([]string{"when", "each", "collection", "attributes", "content", "template", "delimiter"}, field)
+	return !slices.Contains([]string{"when", "each", "collection", "attributes", "content", "template", "delimiter"},
+		field)
 }
 
 // templates returns the templates that Expand evaluates, by field.
@@ -321,12 +322,17 @@ func hasInstances(p part) bool {
 	return p.list == "files" || p.list == "resources" || (p.list == "directories" && !collection.IsTemplate(p.name()))
 }
 
-// declaredPart validates the fields of a resource or tree that are no templates. Valid values stand in for the required ones.
+// declaredPart validates the fields of a resource or tree that are no templates. Valid values stand in for the required
+// ones.
 func (c *checker) declaredPart(p part) {
 	fields := p.fields()
 	for field, value := range fields {
 		if p.expands(field) && len(templatesIn(value)) > 0 {
-			fields[field] = map[string]any{"name": "name", "path": "/path", "location": "https://example.org/ stable main"}[field]
+			fields[field] = map[string]any{
+				"name":     "name",
+				"path":     "/path",
+				"location": "https://example.org/ stable main",
+			}[field]
 		}
 	}
 	v, err := decodePart(p, fields)
@@ -370,18 +376,21 @@ func (a *Application) validateDeclaredHandler(c *checker, p part, h *Handler, ad
 	exists := func(address string) bool {
 		kind, name, _ := strings.Cut(address, "://")
 		tree, inTree := TreeOf(name)
-		return collection.IsTemplate(address) || addresses[address] || addresses[kind+"://"] || (kind == "file" && inTree && addresses["tree://"+tree])
+		return collection.IsTemplate(address) || addresses[address] || addresses[kind+"://"] ||
+			(kind == "file" && inTree && addresses["tree://"+tree])
 	}
 	for _, on := range h.On {
 		kind, _, _ := strings.Cut(on, "://")
 		watched := slices.Contains([]string{"file", "tree", "resource", "package"}, kind) || collection.IsTemplate(kind)
 		if (!watched || !exists(on)) && on != "_install" && on != "_uninstall" && a.Parameter(on) == nil {
-			c.fail("%s.on: %.80q is no parameter or resource: write a key, _install, _uninstall, file://NAME, tree://NAME, package://NAME or resource://COLLECTION/NAME", p.place(), on)
+			c.fail("%s.on: %.80q is no parameter or resource: write a key, _install, _uninstall, file://NAME, tree://NAME, "+
+				"package://NAME or resource://COLLECTION/NAME", p.place(), on)
 		}
 	}
 	for i, do := range h.Do {
 		label := fmt.Sprintf("%s.do[%d]", p.place(), i)
-		if !exists(do.Resource) || (len(TemplatesIn(ToJSON([]string{do.Action, do.Resource}))) == 0 && addresses[do.Resource]) {
+		if !exists(do.Resource) ||
+			(len(TemplatesIn(ToJSON([]string{do.Action, do.Resource}))) == 0 && addresses[do.Resource]) {
 			a.validateAction(c, label, do)
 		}
 	}
@@ -392,11 +401,13 @@ func (a *Application) validateDeclaredHandler(c *checker, p part, h *Handler, ad
 
 // MayHaveService reports whether the application has a service on some host: it does, or the name of one is a template.
 func (a *Application) MayHaveService(name string) bool {
-	return slices.ContainsFunc(a.Services, func(s Service) bool { return s.Name == name || (a.IsTemplate() && collection.IsTemplate(s.Name)) })
+	return slices.ContainsFunc(a.Services, func(s Service) bool {
+		return s.Name == name || (a.IsTemplate() && collection.IsTemplate(s.Name))
+	})
 }
 
-// IsPlain reports whether a resource of format 2 is the same resource on all hosts that have it: it has no each, and its fields are no
-// templates. It returns false for nil.
+// IsPlain reports whether a resource of format 2 is the same resource on all hosts that have it: it has no each, and
+// its fields are no templates. It returns false for nil.
 func IsPlain(r Resource) bool {
 	d, ok := r.(declared)
 	return ok && len(d.declaration().Each) == 0 &&

@@ -16,8 +16,8 @@ const (
 	DeferredSite        DeferredKind = "site"        // a site wrote settings of any owners, and any applications
 )
 
-// DeferredPlan is a write that affects too many hosts to plan their changes in its own transaction. It is immutable: a duty of
-// the leader plans the changes in batches, and then deletes it. The undo restores the state before the write.
+// DeferredPlan is a write that affects too many hosts to plan their changes in its own transaction. It is immutable: a
+// duty of the leader plans the changes in batches, and then deletes it. The undo restores the state before the write.
 type DeferredPlan struct {
 	OrgID     string       `json:"orgId"`
 	Sequence  uint64       `json:"sequence"` // number within the organization, from 1

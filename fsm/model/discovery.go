@@ -5,7 +5,8 @@ import (
 	"time"
 )
 
-// DiscoveryRow is the row that lets machines without a token ask to join an environment. The machines that wait are not in the state.
+// DiscoveryRow is the row that lets machines without a token ask to join an environment. The machines that wait are not
+// in the state.
 type DiscoveryRow struct {
 	EnvID string `json:"envId"`
 	OrgID string `json:"orgId"`

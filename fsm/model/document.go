@@ -12,16 +12,16 @@ import (
 	"github.com/go-json-experiment/json/jsontext"
 )
 
-// Decode decodes one JSON value from outside. Field names are exact: a name that differs only in case is refused, and so is a
-// duplicate, because programs would disagree on their meaning. Errors are Invalid and name the place.
+// Decode decodes one JSON value from outside. Field names are exact: a name that differs only in case is refused, and
+// so is a duplicate, because programs would disagree on their meaning. Errors are Invalid and name the place.
 func Decode[T any](data []byte) (T, error) {
 	var v T
 	err := decode(data, &v)
 	return v, err
 }
 
-// Merge applies a patch to a copy of doc: fields in the patch replace those of doc as a whole, others keep their values (contract
-// section 1.6). The errors are those of Decode.
+// Merge applies a patch to a copy of doc: fields in the patch replace those of doc as a whole, others keep their values
+// (contract section 1.6). The errors are those of Decode.
 func Merge[T any](doc T, patch []byte) (T, error) {
 	var out T
 	if jsontext.Value(patch).Kind() == 'n' {
@@ -44,8 +44,8 @@ func decode(data []byte, v any) error {
 	return nil
 }
 
-// preserved is embedded in documents that are returned as they were given. It contains unknown fields, and the empty values of
-// known fields: an absent field stays absent, and "" stays "".
+// preserved is embedded in documents that are returned as they were given. It contains unknown fields, and the empty
+// values of known fields: an absent field stays absent, and "" stays "".
 type preserved struct{ fields map[string]json.RawMessage }
 
 func (c *preserved) preservedFields() *preserved { return c }
@@ -63,7 +63,8 @@ func (c *preserved) drop(names ...string) {
 	}
 }
 
-// readStruct decodes the struct that v points to. Other types, and those with their own decoding, are left to the JSON package.
+// readStruct decodes the struct that v points to. Other types, and those with their own decoding, are left to the JSON
+// package.
 func readStruct(dec *jsontext.Decoder, v any) error {
 	s := reflect.ValueOf(v).Elem()
 	_, readsItself := v.(json.Unmarshaler)
@@ -92,8 +93,8 @@ func readStruct(dec *jsontext.Decoder, v any) error {
 	return err
 }
 
-// readFields decodes an object. Each field is replaced as a whole, without parts of a previous value. Unknown fields are added to
-// c, if it is not nil; with templates, also those that have a template in place of a value of their type.
+// readFields decodes an object. Each field is replaced as a whole, without parts of a previous value. Unknown fields
+// are added to c, if it is not nil; with templates, also those that have a template in place of a value of their type.
 func readFields(dec *jsontext.Decoder, fields []field, c *preserved, templates bool) error {
 	if _, err := dec.ReadToken(); err != nil {
 		return err
@@ -136,12 +137,14 @@ func readFields(dec *jsontext.Decoder, fields []field, c *preserved, templates b
 	return err
 }
 
-// mayBeUntyped reports whether a kind of JSON for a field may be, or contain, a template in place of a value of another type.
+// mayBeUntyped reports whether a kind of JSON for a field may be, or contain, a template in place of a value of another
+// type.
 func mayBeUntyped(t reflect.Type, kind jsontext.Kind) bool {
 	if t == reflect.TypeFor[*Risky]() {
 		return kind != 'n'
 	}
-	return kind == '"' && t.Kind() != reflect.String && t != reflect.TypeFor[*string]() && t != reflect.TypeFor[json.RawMessage]()
+	return kind == '"' && t.Kind() != reflect.String && t != reflect.TypeFor[*string]() &&
+		t != reflect.TypeFor[json.RawMessage]()
 }
 
 // readOrKeep decodes a value. It returns the value instead if it does not fit and has a template.
@@ -178,8 +181,8 @@ func emptyOf(kind jsontext.Kind) json.RawMessage {
 	return json.RawMessage("null")
 }
 
-// marshalPreserved encodes the document that v points to, including its preserved fields. The fields of always are written even
-// if they are empty.
+// marshalPreserved encodes the document that v points to, including its preserved fields. The fields of always are
+// written even if they are empty.
 func marshalPreserved(v preserver, always map[string]any) ([]byte, error) {
 	return json.Marshal(preservedMap(v, always))
 }
@@ -252,7 +255,8 @@ func fieldNamed(fields []field, name string, dec *jsontext.Decoder) (reflect.Val
 	}
 	for _, f := range fields {
 		if strings.EqualFold(f.name, name) {
-			return reflect.Value{}, Errorf(Invalid, "%s has the key %q, which differs from %q only in case: write %q, or leave it out",
+			return reflect.Value{}, Errorf(Invalid,
+				"%s has the key %q, which differs from %q only in case: write %q, or leave it out",
 				JSONPlace(dec.StackPointer().Parent()), name, f.name, f.name)
 		}
 	}

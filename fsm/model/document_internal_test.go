@@ -37,10 +37,12 @@ func TestFieldNamesAreCaseSensitive(t *testing.T) {
 		{`{"list": [ {"name": "b"} , {"nAme": "b"}]}`, `list[1] has the key "nAme"`},
 		{`{"byName": {"x": {"NAME": "b"}}}`, `byName.x has the key "NAME"`},
 		{`{"\u0049nner": {}}`, `the key "Inner"`},
-		{`{"li` + "\u017f" + `t": []}`, `which differs from "list" only`}, // the long s, which counts as an s where case does not
+		// The long s, which counts as an s where case does not.
+		{`{"li` + "\u017f" + `t": []}`, `which differs from "list" only`},
 	} {
 		_, err := Decode[doc]([]byte(c.body))
-		if (c.want == "" && err != nil) || (c.want != "" && (CodeOf(err) != Invalid || !strings.Contains(err.Error(), c.want))) {
+		if (c.want == "" && err != nil) ||
+			(c.want != "" && (CodeOf(err) != Invalid || !strings.Contains(err.Error(), c.want))) {
 			t.Errorf("%s: %v, want %q", c.body, err, c.want)
 		}
 		if _, err := Merge(doc{}, []byte(c.body)); c.want != "" && CodeOf(err) != Invalid {
@@ -52,8 +54,11 @@ func TestFieldNamesAreCaseSensitive(t *testing.T) {
 func TestSchemaWordsAreExact(t *testing.T) {
 	for _, schema := range []string{`{"Secret": true}`, `{"type": "string", "secret": false, "SECRET": true}`} {
 		for what, err := range map[string]error{
-			"setting":   (&Setting{Key: "k", Value: json.RawMessage("1"), Schema: json.RawMessage(schema)}).Validate(),
-			"parameter": (&Application{Name: "a", Parameters: []Parameter{{Name: "p", Key: "k", Schema: json.RawMessage(schema)}}}).Validate(),
+			"setting": (&Setting{Key: "k", Value: json.RawMessage("1"), Schema: json.RawMessage(schema)}).Validate(),
+			"parameter": (&Application{
+				Name:       "a",
+				Parameters: []Parameter{{Name: "p", Key: "k", Schema: json.RawMessage(schema)}},
+			}).Validate(),
 		} {
 			if CodeOf(err) != Invalid || !strings.Contains(err.Error(), `"secret"`) {
 				t.Errorf("%s with %s: %v", what, schema, err)
@@ -62,10 +67,12 @@ func TestSchemaWordsAreExact(t *testing.T) {
 	}
 }
 
-// FuzzNames checks that reading the field names of any document ends, and that an accepted document has no names that differ from
-// known fields only in case.
+// FuzzNames checks that reading the field names of any document ends, and that an accepted document has no names that
+// differ from known fields only in case.
 func FuzzNames(f *testing.F) {
-	for _, seed := range []string{`{}`, `{"b":1,"key":"x"}`, `{"key":1,"key":2}`, `{"k\u0065y":"a"}`, `{"value":{"Key":[1,"]}"]}}`, `[1]`, `null`, ``} {
+	for _, seed := range []string{
+		`{}`, `{"b":1,"key":"x"}`, `{"key":1,"key":2}`, `{"k\u0065y":"a"}`, `{"value":{"Key":[1,"]}"]}}`, `[1]`, `null`, ``,
+	} {
 		f.Add([]byte(seed))
 	}
 	f.Add([]byte(`{"name": "a", "Files": [{"Name": 1}], "files": [{"name": "f", "PATH": ""}]}`))
@@ -88,7 +95,15 @@ func FuzzNames(f *testing.F) {
 }
 
 func TestSends(t *testing.T) {
-	for body, want := range map[string]bool{`{"value": null}`: true, `{"Value": 1}`: false, `{"v\u0061lue": 1}`: true, `{"a": {"value": 1}}`: false, `[]`: false, ``: false, `{"value":1}`: true} {
+	for body, want := range map[string]bool{
+		`{"value": null}`:     true,
+		`{"Value": 1}`:        false,
+		`{"v\u0061lue": 1}`:   true,
+		`{"a": {"value": 1}}`: false,
+		`[]`:                  false,
+		``:                    false,
+		`{"value":1}`:         true,
+	} {
 		if Sends([]byte(body), "value") != want {
 			t.Errorf("%s: %v", body, !want)
 		}

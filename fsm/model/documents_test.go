@@ -21,17 +21,37 @@ type part struct {
 
 func parts() []part {
 	return []part{
-		{"packages", `{"name":"p","version":"1","pin":null}`, func(a *model.Application) { a.Packages[0].Name = "q" }, `"name":"q"`},
-		{"services", `{"name":"s","enabled":false,"runlevel":[]}`, func(a *model.Application) { a.Services[0].Enabled = new(true) }, `"enabled":true`},
-		{"files", `{"name":"f","path":"/f","owner":"","x":{"y":1}}`, func(a *model.Application) { a.Files[0].Owner = "root" }, `"owner":"root"`},
-		{"directories", `{"name":"d","path":"/d","mode":"","sticky":false}`, func(a *model.Application) { a.Directories[0].Mode = "755" }, `"mode":"755"`},
-		{"users", `{"name":"u","uid":0,"groups":[],"gecos":""}`, func(a *model.Application) { a.Users[0].Home = "/h" }, `"home":"/h"`},
-		{"groups", `{"name":"g","gid":0,"members":["a"]}`, func(a *model.Application) { a.Groups[0].Name = "h" }, `"name":"h"`},
-		{"repositories", `{"name":"r","components":[],"gpg":null}`, func(a *model.Application) { a.Repositories[0].Location = "l" }, `"location":"l"`},
-		{"parameters", `{"name":"p","key":"k","value":false,"unit":"s"}`, func(a *model.Application) { a.Parameters[0].Description = "d" }, `"description":"d"`},
+		{"packages", `{"name":"p","version":"1","pin":null}`, func(a *model.Application) {
+			a.Packages[0].Name = "q"
+		}, `"name":"q"`},
+		{"services", `{"name":"s","enabled":false,"runlevel":[]}`, func(a *model.Application) {
+			a.Services[0].Enabled = new(true)
+		}, `"enabled":true`},
+		{"files", `{"name":"f","path":"/f","owner":"","x":{"y":1}}`, func(a *model.Application) {
+			a.Files[0].Owner = "root"
+		}, `"owner":"root"`},
+		{"directories", `{"name":"d","path":"/d","mode":"","sticky":false}`, func(a *model.Application) {
+			a.Directories[0].Mode = "755"
+		}, `"mode":"755"`},
+		{"users", `{"name":"u","uid":0,"groups":[],"gecos":""}`, func(a *model.Application) {
+			a.Users[0].Home = "/h"
+		}, `"home":"/h"`},
+		{"groups", `{"name":"g","gid":0,"members":["a"]}`, func(a *model.Application) {
+			a.Groups[0].Name = "h"
+		}, `"name":"h"`},
+		{"repositories", `{"name":"r","components":[],"gpg":null}`, func(a *model.Application) {
+			a.Repositories[0].Location = "l"
+		}, `"location":"l"`},
+		{"parameters", `{"name":"p","key":"k","value":false,"unit":"s"}`, func(a *model.Application) {
+			a.Parameters[0].Description = "d"
+		}, `"description":"d"`},
 		{"handlers", `{"on":[],"do":[],"when":0}`, func(a *model.Application) { a.Handlers[0].Name = "n" }, `"name":"n"`},
-		{"handlers", `{"on":["k"],"do":[{"action":"update","resource":"file://f","args":[1]}]}`, func(a *model.Application) { a.Handlers[0].Do[0].Action = "execute" }, `"action":"execute"`},
-		{"compatibility", `{"type":"debian","version":"","arch":"any"}`, func(a *model.Application) { a.Compatibility[0].Version = "13" }, `"version":"13"`},
+		{"handlers", `{"on":["k"],"do":[{"action":"update","resource":"file://f","args":[1]}]}`, func(a *model.Application) {
+			a.Handlers[0].Do[0].Action = "execute"
+		}, `"action":"execute"`},
+		{"compatibility", `{"type":"debian","version":"","arch":"any"}`, func(a *model.Application) {
+			a.Compatibility[0].Version = "13"
+		}, `"version":"13"`},
 		{"files", `{"name":"f","path":"/f","template":{"delimiter":{"start":"<","end":"","z":1},"parameters":[],"lang":"ftl"}}`,
 			func(a *model.Application) { a.Files[0].Template.Delimiter.End = "%" }, `"end":"%"`},
 	}
@@ -55,7 +75,8 @@ func listed(t *testing.T, a model.Application, list string) string {
 	}
 	var all map[string]json.RawMessage
 	var entities []json.RawMessage
-	if err := errors.Join(json.Unmarshal(text, &all), json.Unmarshal(all[list], &entities)); err != nil || len(entities) != 1 {
+	if err := errors.Join(json.Unmarshal(text, &all), json.Unmarshal(all[list], &entities)); err != nil ||
+		len(entities) != 1 {
 		t.Fatalf("%s: %v", text, err)
 	}
 	return string(entities[0])
@@ -118,9 +139,15 @@ func TestWrongTypesAreNamed(t *testing.T) {
 func TestMergeRefuses(t *testing.T) {
 	doc := model.Setting{Key: "k", Value: []byte("1")}
 	for patch, text := range map[string]string{
-		`null`: "not null", `[]`: "an object", ``: "empty", `{"key":1}`: "key must be a string", `{"version":"x"}`: "version must be a whole number", `{`: "not JSON",
+		`null`:            "not null",
+		`[]`:              "an object",
+		``:                "empty",
+		`{"key":1}`:       "key must be a string",
+		`{"version":"x"}`: "version must be a whole number",
+		`{`:               "not JSON",
 	} {
-		if got, err := model.Merge(doc, []byte(patch)); model.CodeOf(err) != model.Invalid || !strings.Contains(fmt.Sprint(err), text) {
+		if got, err := model.Merge(doc, []byte(patch)); model.CodeOf(err) != model.Invalid ||
+			!strings.Contains(fmt.Sprint(err), text) {
 			t.Errorf("%s: %+v, %v; want a message with %q", patch, got, err, text)
 		}
 	}
@@ -141,7 +168,13 @@ func TestHandlersAndActions(t *testing.T) {
 		}
 	}
 	for resource, want := range map[string]string{
-		"file://a": "file a true", "service://b": "service b true", "file://a://b": "file a://b true", "file://": "file  false", "package://a": "package a false", "a": "a  false", "": "  false",
+		"file://a":     "file a true",
+		"service://b":  "service b true",
+		"file://a://b": "file a://b true",
+		"file://":      "file  false",
+		"package://a":  "package a false",
+		"a":            "a  false",
+		"":             "  false",
 	} {
 		do := model.Action{Resource: resource}
 		kind, name, ok := do.Target()
@@ -157,18 +190,25 @@ func TestFindingParts(t *testing.T) {
 	if err != nil {
 		t.Fatal(err)
 	}
-	if a.File("f") != &a.Files[0] || a.Service("s") != &a.Services[0] || a.Package("p") != &a.Packages[0] || a.Handler("h") != &a.Handlers[1] || a.Parameter("port") != &a.Parameters[0] {
+	if a.File("f") != &a.Files[0] || a.Service("s") != &a.Services[0] || a.Package("p") != &a.Packages[0] ||
+		a.Handler("h") != &a.Handlers[1] || a.Parameter("port") != &a.Parameters[0] {
 		t.Error("a part that is there is not found")
 	}
-	if a.File("g") != nil || a.Service("") != nil || a.Package("f") != nil || a.Handler("") != nil || a.Parameter("Port") != nil {
+	if a.File("g") != nil || a.Service("") != nil || a.Package("f") != nil ||
+		a.Handler("") != nil || a.Parameter("Port") != nil {
 		t.Error("a part is found that is not there; handlers without a name have none, parameters are known by key")
 	}
 }
 
 func TestMarks(t *testing.T) {
 	for template, want := range map[string]string{
-		`null`: "${ }", `{}`: "${ }", `{"delimiter":null}`: "${ }", `{"delimiter":{}}`: "${ }", `{"delimiter":{"start":"<%"}}`: "<% }",
-		`{"delimiter":{"end":"%>"}}`: "${ %>", `{"delimiter":{"start":"@","end":"@"}}`: "@ @",
+		`null`:                                  "${ }",
+		`{}`:                                    "${ }",
+		`{"delimiter":null}`:                    "${ }",
+		`{"delimiter":{}}`:                      "${ }",
+		`{"delimiter":{"start":"<%"}}`:          "<% }",
+		`{"delimiter":{"end":"%>"}}`:            "${ %>",
+		`{"delimiter":{"start":"@","end":"@"}}`: "@ @",
 	} {
 		f, err := model.Decode[model.File]([]byte(`{"name":"f","template":` + template + `}`))
 		if err != nil {
@@ -206,7 +246,8 @@ func TestInvalidPathsModesAndOwners(t *testing.T) {
 			t.Fatal(err)
 		}
 		err = f.Validate()
-		if (c.text == "" && err != nil) || (c.text != "" && (model.CodeOf(err) != model.Invalid || !strings.Contains(fmt.Sprint(err), c.text))) {
+		if (c.text == "" && err != nil) ||
+			(c.text != "" && (model.CodeOf(err) != model.Invalid || !strings.Contains(fmt.Sprint(err), c.text))) {
 			t.Errorf("%s: %v, want a message with %q", c.file, err, c.text)
 		}
 	}
@@ -215,7 +256,9 @@ func TestInvalidPathsModesAndOwners(t *testing.T) {
 // Names could be read as options, paths or two lines of a system file.
 func TestInvalidSystemNames(t *testing.T) {
 	for _, kind := range []string{"packages", "services", "users", "groups"} {
-		for _, name := range []string{"-x", "--root=/", "a b", "a\nb", "a/b", "../a", "a;b", "$(a)", "ä", "a\x00", ".", "a,b", "a:b:c\n"} {
+		for _, name := range []string{
+			"-x", "--root=/", "a b", "a\nb", "a/b", "../a", "a;b", "$(a)", "ä", "a\x00", ".", "a,b", "a:b:c\n",
+		} {
 			doc := fmt.Sprintf(`{"name":"x",%q:[{"name":%s}]}`, kind, mustJSON(t, name))
 			a, err := model.Decode[model.Application]([]byte(doc))
 			if err != nil {
@@ -272,11 +315,18 @@ func TestInvalidSettings(t *testing.T) {
 		{model.Setting{Key: "a.b[c]"}, ""}, {model.Setting{Key: "k", Link: "organizations/o/settings/k"}, ""},
 		{model.Setting{Key: "k", Link: "nonsense", Property: "p"}, ""}, // with both it is simple
 		{model.Setting{}, "key is missing"}, {model.Setting{Key: "_k"}, "reserved"}, {model.Setting{Key: "a/b"}, "key"},
-		{model.Setting{Key: strings.Repeat("k", 300)}, "300 bytes"}, {model.Setting{Key: "k", Link: "nonsense"}, "not the path of a setting"},
-		{model.Setting{Key: "k", Schema: []byte(`[]`)}, "an object"}, {model.Setting{Key: "k", Schema: []byte(`{"final":"x"}`)}, "final must be true or false"},
+		{model.Setting{Key: strings.Repeat("k", 300)}, "300 bytes"}, {
+			model.Setting{Key: "k", Link: "nonsense"},
+			"not the path of a setting",
+		},
+		{model.Setting{Key: "k", Schema: []byte(`[]`)}, "an object"}, {
+			model.Setting{Key: "k", Schema: []byte(`{"final":"x"}`)},
+			"final must be true or false",
+		},
 	} {
 		err := c.s.Validate()
-		if (c.text == "" && err != nil) || (c.text != "" && (model.CodeOf(err) != model.Invalid || !strings.Contains(fmt.Sprint(err), c.text))) {
+		if (c.text == "" && err != nil) ||
+			(c.text != "" && (model.CodeOf(err) != model.Invalid || !strings.Contains(fmt.Sprint(err), c.text))) {
 			t.Errorf("%+v: %v, want a message with %q", c.s, err, c.text)
 		}
 	}
@@ -284,8 +334,13 @@ func TestInvalidSettings(t *testing.T) {
 
 func TestSchemas(t *testing.T) {
 	for raw, want := range map[string]string{
-		``: "false false", `null`: "false false", `{}`: "false false", `{"secret":true}`: "true false", `{"password":true}`: "true false",
-		`{"final":true,"secret":false}`: "false true", `{"enum":["a",1],"pattern":"^a$","later":{}}`: "false false",
+		``:                              "false false",
+		`null`:                          "false false",
+		`{}`:                            "false false",
+		`{"secret":true}`:               "true false",
+		`{"password":true}`:             "true false",
+		`{"final":true,"secret":false}`: "false true",
+		`{"enum":["a",1],"pattern":"^a$","later":{}}`: "false false",
 	} {
 		s, err := model.ParseSchema([]byte(raw))
 		if got := fmt.Sprint(s.Secret, " ", s.Final); err != nil || got != want {
@@ -343,7 +398,10 @@ func FuzzName(f *testing.F) {
 
 // FuzzTime checks that formatting and parsing a time returns the same time.
 func FuzzTime(f *testing.F) {
-	for _, s := range []string{"", "2018-04-04T15:37:30.612+0200", "2026-01-02T03:04:05Z", "2026-01-02T03:04:05+0000", "9999-12-31T23:59:59.999-1200"} {
+	for _, s := range []string{
+		"", "2018-04-04T15:37:30.612+0200", "2026-01-02T03:04:05Z",
+		"2026-01-02T03:04:05+0000", "9999-12-31T23:59:59.999-1200",
+	} {
 		f.Add(s)
 	}
 	f.Fuzz(func(t *testing.T, s string) {

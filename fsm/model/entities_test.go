@@ -44,17 +44,20 @@ func fuzzDocument[T any, P checked[T]](t *testing.T, data []byte, prepare func(P
 }
 
 func FuzzPlatform(f *testing.F) {
-	f.Add([]byte(`{"name":"p","driver":{"className":"c"},"files":[{"name":"f","delimiter":{"start":"#","end":"#"}}],"x":[1],"locked":null}`))
+	f.Add([]byte(
+		`{"name":"p","driver":{"className":"c"},"files":[{"name":"f","delimiter":{"start":"#","end":"#"}}],"x":[1],"locked":null}`))
 	f.Fuzz(func(t *testing.T, data []byte) { fuzzDocument(t, data, (*model.Platform).ClearServerFields) })
 }
 
 func FuzzDistribution(f *testing.F) {
-	f.Add([]byte(`{"name":"d","price":"0.00","canPull":true,"parameters":[{"name":"n","key":"k","value":1}],"settings":[{"key":"k"}]}`))
+	f.Add([]byte(
+		`{"name":"d","price":"0.00","canPull":true,"parameters":[{"name":"n","key":"k","value":1}],"settings":[{"key":"k"}]}`))
 	f.Fuzz(func(t *testing.T, data []byte) { fuzzDocument(t, data, (*model.Distribution).ClearServerFields) })
 }
 
 func FuzzWebhook(f *testing.F) {
-	f.Add([]byte(`{"name":"w","serverName":"h","port":1,"headers":[{"name":"a","value":"b","secret":true}],"properties":[{"name":"n","jsonPath":"$"}]}`))
+	f.Add([]byte(
+		`{"name":"w","serverName":"h","port":1,"headers":[{"name":"a","value":"b","secret":true}],"properties":[{"name":"n","jsonPath":"$"}]}`))
 	f.Fuzz(func(t *testing.T, data []byte) { fuzzDocument(t, data, (*model.Webhook).Normalize) })
 }
 
@@ -88,21 +91,26 @@ func FuzzHostgroup(f *testing.F) {
 }
 
 func FuzzOrchestration(f *testing.F) {
-	f.Add([]byte(`{"name":"o","applicationsOperations":[{"application":"a","handler":"h"}],"orderedHostGroup":[{"hostGroup":{"name":"g"}}]}`))
-	f.Add([]byte(`{"name":"o","query":"*","applicationsOperations":[{"action":"command","argv":["a","${_host.name}"],"host":"a/b"}]}`))
+	f.Add([]byte(
+		`{"name":"o","applicationsOperations":[{"application":"a","handler":"h"}],"orderedHostGroup":[{"hostGroup":{"name":"g"}}]}`))
+	f.Add([]byte(
+		`{"name":"o","query":"*","applicationsOperations":[{"action":"command","argv":["a","${_host.name}"],"host":"a/b"}]}`))
 	f.Fuzz(func(t *testing.T, data []byte) {
 		fuzzPlain[model.Orchestration](t, data)
-		if doc, _ := model.Decode[model.Orchestration](data); doc.Validate() != nil && model.CodeOf(doc.Validate()) != model.Invalid {
+		if doc, _ := model.Decode[model.Orchestration](data); doc.Validate() != nil &&
+			model.CodeOf(doc.Validate()) != model.Invalid {
 			t.Fatalf("code of %v", doc.Validate())
 		}
 	})
 }
 
 func FuzzPipeline(f *testing.F) {
-	f.Add([]byte(`{"name":"p","stages":[{"name":"s","order":1,"steps":[{"name":"t","orchestration":"o","orderedHostGroups":[{"hostGroup":{"name":"g"}}]}]}]}`))
+	f.Add([]byte(
+		`{"name":"p","stages":[{"name":"s","order":1,"steps":[{"name":"t","orchestration":"o","orderedHostGroups":[{"hostGroup":{"name":"g"}}]}]}]}`))
 	f.Fuzz(func(t *testing.T, data []byte) {
 		fuzzPlain[model.Pipeline](t, data)
-		if doc, _ := model.Decode[model.Pipeline](data); doc.Validate() != nil && model.CodeOf(doc.Validate()) != model.Invalid {
+		if doc, _ := model.Decode[model.Pipeline](data); doc.Validate() != nil &&
+			model.CodeOf(doc.Validate()) != model.Invalid {
 			t.Fatalf("code of %v", doc.Validate())
 		}
 	})
@@ -121,23 +129,39 @@ func fuzzPlain[T any](t *testing.T, data []byte) {
 
 func TestLinksToEveryLevel(t *testing.T) {
 	for link, want := range map[string]model.LinkTarget{
-		"organizations/o/settings/k":                                     {Organization: "o", Key: "k"},
-		"organizations/o/platforms/p/settings/k":                         {Organization: "o", Platform: "p", Key: "k"},
-		"organizations/o/distributions/d/settings/k":                     {Organization: "o", Distribution: "d", Key: "k"},
-		"organizations/o/hostgroups/g/settings/k":                        {Organization: "o", Hostgroup: "g", Key: "k"},
-		"organizations/o/environments/e/hosts/h/platform/settings/k":     {Organization: "o", Environment: "e", Host: "h", Context: "platform", Key: "k"},
-		"organizations/o/environments/e/hosts/h/distribution/settings/k": {Organization: "o", Environment: "e", Host: "h", Context: "distribution", Key: "k"},
-		"organizations/settings/settings/settings":                       {Organization: "settings", Key: "settings"},
+		"organizations/o/settings/k":                 {Organization: "o", Key: "k"},
+		"organizations/o/platforms/p/settings/k":     {Organization: "o", Platform: "p", Key: "k"},
+		"organizations/o/distributions/d/settings/k": {Organization: "o", Distribution: "d", Key: "k"},
+		"organizations/o/hostgroups/g/settings/k":    {Organization: "o", Hostgroup: "g", Key: "k"},
+		"organizations/o/environments/e/hosts/h/platform/settings/k": {
+			Organization: "o",
+			Environment:  "e",
+			Host:         "h",
+			Context:      "platform",
+			Key:          "k",
+		},
+		"organizations/o/environments/e/hosts/h/distribution/settings/k": {
+			Organization: "o",
+			Environment:  "e",
+			Host:         "h",
+			Context:      "distribution",
+			Key:          "k",
+		},
+		"organizations/settings/settings/settings": {Organization: "settings", Key: "settings"},
 	} {
 		if got, err := model.ParseLink(link); err != nil || got != want || got.String() != link {
 			t.Errorf("%s: %+v %v", link, got, err)
 		}
 	}
 	for _, link := range []string{
-		"", "organizations", "organizations//settings/k", "organizations/o", "organizations/o/settings/", "organizations/o/settings", "settings/k",
-		"organizations/o/environments/e/hosts//settings/k", "organizations/o/hosts/h/settings/k", "organizations/o/platforms/p/distributions/d/settings/k",
-		"organizations/o/environments/e/platforms/p/settings/k", "organizations/o/environments/e/hosts/h/applications/a/platform/settings/k",
-		"organizations/o/environments/e/platform/settings/k", "organizations/o/platforms//settings/k", "organizations/o/settings/a/b",
+		"", "organizations", "organizations//settings/k", "organizations/o", "organizations/o/settings/",
+		"organizations/o/settings", "settings/k",
+		"organizations/o/environments/e/hosts//settings/k", "organizations/o/hosts/h/settings/k",
+		"organizations/o/platforms/p/distributions/d/settings/k",
+		"organizations/o/environments/e/platforms/p/settings/k",
+		"organizations/o/environments/e/hosts/h/applications/a/platform/settings/k",
+		"organizations/o/environments/e/platform/settings/k",
+		"organizations/o/platforms//settings/k", "organizations/o/settings/a/b",
 	} {
 		if got, err := model.ParseLink(link); err == nil {
 			t.Errorf("%q is read as %+v", link, got)
@@ -148,17 +172,62 @@ func TestLinksToEveryLevel(t *testing.T) {
 func TestDefinitionsAreChecked(t *testing.T) {
 	port := 0
 	for want, err := range map[string]error{
-		"method is \"DELETE\": use GET or POST or PUT": (&model.Webhook{Name: "w", Method: "DELETE", Protocol: "HTTP", AuthenticationMethod: "NO_AUTH", ServerName: "h"}).Validate(),
-		"serverName is \"a/b\"":                        (&model.Webhook{Name: "w", Method: "GET", Protocol: "HTTP", AuthenticationMethod: "NO_AUTH", ServerName: "a/b"}).Validate(),
-		"port is 0":                                    (&model.Webhook{Name: "w", Method: "GET", Protocol: "HTTP", AuthenticationMethod: "NO_AUTH", ServerName: "h", Port: &port}).Validate(),
-		"no line breaks":                               (&model.Webhook{Name: "w", Method: "GET", Protocol: "HTTP", AuthenticationMethod: "NO_AUTH", ServerName: "h", Headers: []model.Pair{{Name: "a", Value: "b\r\nc"}}}).Validate(),
-		"must begin with /":                            (&model.Webhook{Name: "w", Method: "GET", Protocol: "HTTP", AuthenticationMethod: "NO_AUTH", ServerName: "h", Path: "x"}).Validate(),
-		"channel is missing":                           (&model.NotificationChannel{Name: "n"}).Validate(),
-		"contains JSON":                                (&model.NotificationChannel{Name: "n", Channel: "c", Value: "{"}).Validate(),
-		"is given twice":                               (&model.NotificationChannel{Name: "n", Channel: "c", NotifiableViews: []model.NotifiableView{{ActionType: "a"}, {ActionType: "a"}}}).Validate(),
-		"rpm module stream":                            (&model.RpmModule{Name: "m", Stream: "-x"}).Validate(),
-		"branch is \"-x\"":                             (&model.Git{Name: "g", Endpoint: "e", Branch: "-x"}).Validate(),
-		"use HTTPS or SSH":                             (&model.Git{Name: "g", Endpoint: "e", AuthenticationMethod: "FTP"}).Validate(),
+		"method is \"DELETE\": use GET or POST or PUT": (&model.Webhook{
+			Name:                 "w",
+			Method:               "DELETE",
+			Protocol:             "HTTP",
+			AuthenticationMethod: "NO_AUTH",
+			ServerName:           "h",
+		}).Validate(),
+		"serverName is \"a/b\"": (&model.Webhook{
+			Name:                 "w",
+			Method:               "GET",
+			Protocol:             "HTTP",
+			AuthenticationMethod: "NO_AUTH",
+			ServerName:           "a/b",
+		}).Validate(),
+		"port is 0": (&model.Webhook{
+			Name:                 "w",
+			Method:               "GET",
+			Protocol:             "HTTP",
+			AuthenticationMethod: "NO_AUTH",
+			ServerName:           "h",
+			Port:                 &port,
+		}).Validate(),
+		"no line breaks": (&model.Webhook{
+			Name:                 "w",
+			Method:               "GET",
+			Protocol:             "HTTP",
+			AuthenticationMethod: "NO_AUTH",
+			ServerName:           "h",
+			Headers:              []model.Pair{{Name: "a", Value: "b\r\nc"}},
+		}).Validate(),
+		"must begin with /": (&model.Webhook{
+			Name:                 "w",
+			Method:               "GET",
+			Protocol:             "HTTP",
+			AuthenticationMethod: "NO_AUTH",
+			ServerName:           "h",
+			Path:                 "x",
+		}).Validate(),
+		"channel is missing": (&model.NotificationChannel{Name: "n"}).Validate(),
+		"contains JSON": (&model.NotificationChannel{
+			Name:    "n",
+			Channel: "c",
+			Value:   "{",
+		}).Validate(),
+		"is given twice": (&model.NotificationChannel{
+			Name:            "n",
+			Channel:         "c",
+			NotifiableViews: []model.NotifiableView{{ActionType: "a"}, {ActionType: "a"}},
+		}).Validate(),
+		"rpm module stream": (&model.RpmModule{Name: "m", Stream: "-x"}).Validate(),
+		"branch is \"-x\"":  (&model.Git{Name: "g", Endpoint: "e", Branch: "-x"}).Validate(),
+		"use HTTPS or SSH": (&model.Git{
+			Name:                 "g",
+			Endpoint:             "e",
+			AuthenticationMethod: "FTP",
+		}).Validate(),
 	} {
 		if model.CodeOf(err) != model.Invalid || !strings.Contains(err.Error(), want) {
 			t.Errorf("%v, want %s", err, want)

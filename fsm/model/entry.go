@@ -16,7 +16,8 @@ import (
 	"github.com/muster-hq/muster/internal/typo"
 )
 
-// Entry is an entry of an application's list "resources": a resource of a plugin, or of a collection without a list of its own.
+// Entry is an entry of an application's list "resources": a resource of a plugin, or of a collection without a list of
+// its own.
 type Entry struct {
 	Collection string          `json:"collection"` // as `muster application collection list` names it, or `plugin.NAME`; required
 	Name       string          `json:"name"`       // unique among the application's resources of the collection; required
@@ -211,7 +212,8 @@ func (e *Entry) checkCollection() error {
 	if near := typo.Nearest(fmt.Sprintf("%.40s", e.Collection), known); near != "" {
 		return fmt.Errorf("there is no collection %.40q: did you mean %q?", e.Collection, near)
 	}
-	return fmt.Errorf("there is no collection %.80q: use %s, or plugin.NAME with a name in small letters", e.Collection, strings.Join(known, ", "))
+	return fmt.Errorf("there is no collection %.80q: use %s, or plugin.NAME with a name in small letters",
+		e.Collection, strings.Join(known, ", "))
 }
 
 // checkFields refuses unknown fields. They are usually attributes in the wrong place, which must not be ignored.
@@ -222,7 +224,8 @@ func (e *Entry) checkFields() error {
 	}
 	for _, name := range slices.Sorted(maps.Keys(e.fields)) {
 		if !slices.Contains(known, name) {
-			return fmt.Errorf("there is no field %.40q: move it into \"attributes\", or use one of %s", name, strings.Join(known, ", "))
+			return fmt.Errorf("there is no field %.40q: move it into \"attributes\", or use one of %s",
+				name, strings.Join(known, ", "))
 		}
 	}
 	if e.Place == AfterServices && e.Restart != nil && *e.Restart {
@@ -233,7 +236,8 @@ func (e *Entry) checkFields() error {
 
 func (e *Entry) checkAttributes() error {
 	if len(e.Attributes) > MaxAttributeBytes {
-		return fmt.Errorf("the attributes have %d bytes, but the maximum is %d: use a file", len(e.Attributes), MaxAttributeBytes)
+		return fmt.Errorf("the attributes have %d bytes, but the maximum is %d: use a file",
+			len(e.Attributes), MaxAttributeBytes)
 	}
 	given, err := collection.ParseObject(e.Attributes)
 	d, builtIn := collection.Get(e.Collection)
@@ -255,15 +259,18 @@ func (e *Entry) checkAttributes() error {
 	return d.Check(id, given, slices.Compact(templated))
 }
 
-// validateEntries checks the places of entries, and that they do not overlap with other resources. c has seen all paths.
+// validateEntries checks the places of entries, and that they do not overlap with other resources. c has seen all
+// paths.
 func (a *Application) validateEntries(c *checker) {
 	for i := range a.Entries {
 		e := &a.Entries[i]
 		if !slices.Contains(places(), e.Placed()) {
-			c.fail("%s: place is %.40q: use %s, %s, %s or %s", e.Label(), e.Place, BeforePackages, BeforeFiles, BeforeServices, AfterServices)
+			c.fail("%s: place is %.40q: use %s, %s, %s or %s", e.Label(), e.Place, BeforePackages,
+				BeforeFiles, BeforeServices, AfterServices)
 		}
 		if file := e.EditedFile(); file != "" && c.seen[[2]string{"path", file}] {
-			c.fail("%s edits %s, which the application also describes as a whole, so each would undo the other: keep one", e.Label(), file)
+			c.fail("%s edits %s, which the application also describes as a whole, so each would undo the other: keep one",
+				e.Label(), file)
 		}
 	}
 	if len(a.Entries) > 0 {

@@ -1,5 +1,5 @@
-// Package model defines Muster's objects, such as organizations, hosts and changes: their documents and rows, how they are
-// normalized and validated, and the error codes.
+// Package model defines Muster's objects, such as organizations, hosts and changes: their documents and rows, how they
+// are normalized and validated, and the error codes.
 package model
 
 import (

@@ -177,7 +177,8 @@ const (
 	ExecutionsWithOutput = "output"
 )
 
-// OpenExecution returns the unique range of an open execution. It contains the agent, so that no agent can name the execution of another.
+// OpenExecution returns the unique range of an open execution. It contains the agent, so that no agent can name the
+// execution of another.
 func OpenExecution(agentID, id string) string { return "open/" + agentID + "/" + id }
 
 // RolloutOutput is what the commands of a rollout have printed.

@@ -38,11 +38,17 @@ func (e *ExpansionError) Error() string { return strings.TrimPrefix(e.Part+": "+
 // Unwrap returns the cause.
 func (e *ExpansionError) Unwrap() error { return e.Err }
 
-// Expand returns the application that a template of format 2 stands for. It depends only on the row and on what evaluate returns, which must
-// see secrets as masks. Contents, and attributes other than ids, stay templates. The result is valid, and shares memory with the row. Errors
-// are *ExpansionError.
+// Expand returns the application that a template of format 2 stands for. It depends only on the row and on what
+// evaluate returns, which must see secrets as masks. Contents, and attributes other than ids, stay templates. The
+// result is valid, and shares memory with the row. Errors are *ExpansionError.
 func (a *ApplicationRow) Expand(evaluate Evaluator) (*ApplicationRow, error) {
-	x := expander{from: a, to: a.Unexpanded(), evaluate: evaluate, instances: map[string][]string{}, seen: map[string]bool{}}
+	x := expander{
+		from:      a,
+		to:        a.Unexpanded(),
+		evaluate:  evaluate,
+		instances: map[string][]string{},
+		seen:      map[string]bool{},
+	}
 	doc := &x.to.Document
 	for _, p := range a.Document.parts() {
 		if err := x.part(p); err != nil {
@@ -66,13 +72,23 @@ func (a *ApplicationRow) Expand(evaluate Evaluator) (*ApplicationRow, error) {
 	return x.to, nil
 }
 
-// Unexpanded returns an application of format 2 without resources and handlers, as it stands for a host on which it cannot be expanded.
+// Unexpanded returns an application of format 2 without resources and handlers, as it stands for a host on which it
+// cannot be expanded.
 func (a *ApplicationRow) Unexpanded() *ApplicationRow {
 	from := &a.Document
-	out := &ApplicationRow{Templated: a.Templated, Manifests: a.Manifests, Document: Application{
-		Format: from.Format, Name: from.Name, Description: from.Description, Parameters: from.Parameters, Compatibility: from.Compatibility,
-		Handling: from.Handling, expanded: true,
-	}}
+	out := &ApplicationRow{
+		Templated: a.Templated,
+		Manifests: a.Manifests,
+		Document: Application{
+			Format:        from.Format,
+			Name:          from.Name,
+			Description:   from.Description,
+			Parameters:    from.Parameters,
+			Compatibility: from.Compatibility,
+			Handling:      from.Handling,
+			expanded:      true,
+		},
+	}
 	out.Files = map[string]FileState{}
 	return out
 }
@@ -84,8 +100,8 @@ func (a *ApplicationRow) EncodeExpansion() []byte {
 	return ToJSON(doc)
 }
 
-// DecodeExpansion returns an earlier expansion with the name, drift rule and entries of trees that the application has now. It names
-// resources, but cannot render them. So its handlers have no action update.
+// DecodeExpansion returns an earlier expansion with the name, drift rule and entries of trees that the application has
+// now. It names resources, but cannot render them. So its handlers have no action update.
 func (a *ApplicationRow) DecodeExpansion(data []byte) (*ApplicationRow, error) {
 	doc, err := Decode[Application](data)
 	if err != nil {
@@ -148,7 +164,12 @@ func (x *expander) part(p part) error {
 		}
 		if wanted {
 			first[item.Key] = i
-			err = x.instance(p, maps.Clone(fields), item, Binding{Expanded: true, Each: string(d.Each), Index: i, Count: len(items)})
+			err = x.instance(p, maps.Clone(fields), item, Binding{
+				Expanded: true,
+				Each:     string(d.Each),
+				Index:    i,
+				Count:    len(items),
+			})
 		}
 		if err != nil && item.Value != nil {
 			return fmt.Errorf("item %.80q: %w", item.Key, err)
@@ -178,7 +199,8 @@ func (x *expander) when(condition, item json.RawMessage) (bool, error) {
 }
 
 // errSecret refuses a value that was made from a mask.
-var errSecret = errors.New("it reads a secret, which only contents, attributes that are no ids, passwords and locations of repositories may")
+var errSecret = errors.New(
+	"it reads a secret, which only contents, attributes that are no ids, passwords and locations of repositories may")
 
 // field evaluates the value of a field. late says that it is evaluated again with the secrets.
 func (x *expander) field(value any, t reflect.Type, item json.RawMessage, late bool) (any, error) {
@@ -289,8 +311,8 @@ func (x *expander) add(p part, v preserver) error {
 	return nil
 }
 
-// nameInstances replaces the addresses in a handler that repeat the templated name of a package or service, such as service://${item}, by
-// those of its instances.
+// nameInstances replaces the addresses in a handler that repeat the templated name of a package or service, such as
+// service://${item}, by those of its instances.
 func (x *expander) nameInstances(handler map[string]any) {
 	instances := func(address any) []any {
 		text, _ := address.(string)
@@ -323,7 +345,8 @@ func (x *expander) nameInstances(handler map[string]any) {
 	}
 }
 
-// resolveActions repeats the actions of a handler for all instances of their resources. Those that when has removed have none.
+// resolveActions repeats the actions of a handler for all instances of their resources. Those that when has removed
+// have none.
 func (x *expander) resolveActions(h *Handler) error {
 	var actions []Action
 	for _, do := range h.Do {

@@ -16,7 +16,8 @@ type Explanation struct {
 	Candidates []Candidate `json:"candidates"`
 	// Way lists the paths through which a link leads to the value.
 	Way []string `json:"way"`
-	// Unused says, if that was asked, that nothing else in the organization names the key, and Similar is the most similar key.
+	// Unused says, if that was asked, that nothing else in the organization names the key, and Similar is the most similar
+	// key.
 	Unused  bool   `json:"unused,omitempty"`
 	Similar string `json:"similar,omitempty"` // if it is unused: the most similar key
 }

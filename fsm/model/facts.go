@@ -2,8 +2,8 @@ package model
 
 import "time"
 
-// FactsRow is the row of the facts with which a host's applications are expanded. They follow the reported facts when the change has been
-// planned. Without this row, the reported facts count.
+// FactsRow is the row of the facts with which a host's applications are expanded. They follow the reported facts when
+// the change has been planned. Without this row, the reported facts count.
 type FactsRow struct {
 	OrgID   string               `json:"orgId"`
 	HostID  string               `json:"hostId"`
@@ -13,7 +13,8 @@ type FactsRow struct {
 	Planned time.Time            `json:"planned,omitzero"`  // when that was last done
 }
 
-// HeldFacts are earlier facts and properties that an application keeps, because the new ones would release a resource or cannot be expanded.
+// HeldFacts are earlier facts and properties that an application keeps, because the new ones would release a resource
+// or cannot be expanded.
 type HeldFacts struct {
 	Digest string `json:"digest"`
 	Why    string `json:"why"`

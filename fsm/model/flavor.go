@@ -50,7 +50,8 @@ const (
 // Spellings returns all keys that mean the same setting of a distribution as key, the current one first.
 func Spellings(key string) []string {
 	for _, keys := range [][]string{
-		{FlavorKernel, "vmlinuz_path", "kernel"}, {FlavorInitrd, "initrd_path", "initrd"}, {FlavorArgs, "kernel_params", "cmdline"},
+		{FlavorKernel, "vmlinuz_path", "kernel"}, {FlavorInitrd, "initrd_path", "initrd"},
+		{FlavorArgs, "kernel_params", "cmdline"},
 	} {
 		if slices.Contains(keys, key) {
 			return keys
@@ -68,21 +69,26 @@ func Flavors() []Flavor {
 	)
 	return []Flavor{
 		flavor("centos", "CentOS Stream, installed by Anaconda with a kickstart file", "kickstart",
-			"/images/pxeboot/vmlinuz", "/images/pxeboot/initrd.img", "http://mirror.stream.centos.org/9-stream/BaseOS/x86_64/os", anaconda),
+			"/images/pxeboot/vmlinuz", "/images/pxeboot/initrd.img",
+			"http://mirror.stream.centos.org/9-stream/BaseOS/x86_64/os", anaconda),
 		flavor("cloud-init", "Any cloud image, set up by cloud-init; needs the setting image", "user-data", "", "", "", ""),
 		flavor("debian", "Debian, installed by its installer with a preseed file", "preseed.cfg",
 			"/main/installer-amd64/current/images/netboot/debian-installer/amd64/linux",
-			"/main/installer-amd64/current/images/netboot/debian-installer/amd64/initrd.gz", "http://deb.debian.org/debian/dists/stable",
+			"/main/installer-amd64/current/images/netboot/debian-installer/amd64/initrd.gz",
+			"http://deb.debian.org/debian/dists/stable",
 			"auto=true priority=critical DEBIAN_FRONTEND=text TERM=dumb DEBCONF_DEBUG=5 url="+answers+" ---"+console),
 		flavor("fedora", "Fedora, installed by Anaconda with a kickstart file", "kickstart",
-			"/images/pxeboot/vmlinuz", "/images/pxeboot/initrd.img", "http://download.fedoraproject.org/pub/fedora/linux/releases/43/Server/x86_64/os", anaconda),
+			"/images/pxeboot/vmlinuz", "/images/pxeboot/initrd.img",
+			"http://download.fedoraproject.org/pub/fedora/linux/releases/43/Server/x86_64/os", anaconda),
 		flavor("opensuse", "openSUSE, installed by AutoYaST", "autoinst.xml",
-			"/boot/x86_64/loader/linux", "/boot/x86_64/loader/initrd", "http://download.opensuse.org/distribution/leap/15.6/repo/oss",
+			"/boot/x86_64/loader/linux", "/boot/x86_64/loader/initrd",
+			"http://download.opensuse.org/distribution/leap/15.6/repo/oss",
 			"textmode=1 netsetup=dhcp install=${mirror} autoyast="+answers+console),
 		flavor("ubuntu", "Ubuntu, installed by its server installer with autoinstall", "user-data",
 			"/netboot/amd64/linux", "/netboot/amd64/initrd", "http://releases.ubuntu.com/24.04",
 			"autoinstall ip=dhcp url=${mirror}/ubuntu-24.04.3-live-server-amd64.iso cloud-config-url="+answers+" ---"+console),
-		flavor("windows", "An image of Windows with cloudbase-init, which gets no agent; needs the setting image", "user-data", "", "", "", "").
+		flavor("windows", "An image of Windows with cloudbase-init, which gets no agent; needs the setting image",
+			"user-data", "", "", "", "").
 			with(ProvisionAgent, "Agent", AgentNone).with("provision.timeout", "Minutes for the first boot", "60"),
 	}
 }
@@ -90,7 +96,8 @@ func Flavors() []Flavor {
 func flavor(name, description, config, kernel, initrd, mirror, args string) Flavor {
 	f := Flavor{UUID: flavorID(name), Version: 1, Name: name, Description: description}
 	for _, p := range [][3]string{
-		{FlavorConfig, "Answer file", config}, {FlavorKernel, "Path of the kernel", kernel}, {FlavorInitrd, "Path of the initial RAM disk", initrd},
+		{FlavorConfig, "Answer file", config}, {FlavorKernel, "Path of the kernel", kernel},
+		{FlavorInitrd, "Path of the initial RAM disk", initrd},
 		{FlavorMirror, "Mirror", mirror}, {FlavorArgs, "Kernel parameters", args},
 	} {
 		if p[2] != "" {
@@ -103,7 +110,12 @@ func flavor(name, description, config, kernel, initrd, mirror, args string) Flav
 // with returns the flavor with another parameter.
 func (f Flavor) with(key, name, value string) Flavor {
 	f.Parameters = append(f.Parameters, Parameter{
-		UUID: flavorID(f.Name + " " + key), Version: 1, Name: name, Key: key, Value: ToJSON(value), Schema: json.RawMessage(`{"type":"string"}`),
+		UUID:    flavorID(f.Name + " " + key),
+		Version: 1,
+		Name:    name,
+		Key:     key,
+		Value:   ToJSON(value),
+		Schema:  json.RawMessage(`{"type":"string"}`),
 	})
 	return f
 }

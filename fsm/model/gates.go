@@ -33,7 +33,8 @@ func (g Gates) Validate() error {
 		return Errorf(Invalid, "gates: approvalAbove is %d: give a number of hosts from 0 to %d", *n, maxApprovalAbove)
 	}
 	if g.MaxHosts == BatchAll || (Waves{Batch: g.MaxHosts}).Validate() != nil {
-		return Errorf(Invalid, "gates: maxHosts is %.40q: give a number of hosts like 5, or a share from 1%% to 100%%", g.MaxHosts)
+		return Errorf(Invalid,
+			"gates: maxHosts is %.40q: give a number of hosts like 5, or a share from 1%% to 100%%", g.MaxHosts)
 	}
 	if len(g.Windows) > maxWindows {
 		return Errorf(Invalid, "gates: these are %d windows, and the limit is %d", len(g.Windows), maxWindows)
@@ -46,7 +47,8 @@ func (g Gates) Validate() error {
 	return nil
 }
 
-// Weakens reports whether g may let a change pass that old holds back. Each window that old lacks counts, even one within another.
+// Weakens reports whether g may let a change pass that old holds back. Each window that old lacks counts, even one
+// within another.
 func (g Gates) Weakens(old Gates) bool {
 	previous, wasShare := Waves{Batch: old.MaxHosts}.batch()
 	is, isShare := Waves{Batch: g.MaxHosts}.batch()
@@ -56,8 +58,8 @@ func (g Gates) Weakens(old Gates) bool {
 		(len(old.Windows) > 0 && (len(g.Windows) == 0 || slices.ContainsFunc(g.Windows, added)))
 }
 
-// Opens returns the first time from now on at which a change may begin. That is now while a window is open, or without windows. It is zero if
-// no window can be read, since this node lacks their time zones.
+// Opens returns the first time from now on at which a change may begin. That is now while a window is open, or without
+// windows. It is zero if no window can be read, since this node lacks their time zones.
 func (g Gates) Opens(now time.Time) (first time.Time) {
 	if len(g.Windows) == 0 {
 		return now
@@ -106,7 +108,8 @@ func parseWindow(text string) (window, error) {
 	w.from = parseClock(from)
 	w.to = parseClock(to)
 	if !ok || w.from < 0 || w.from == minutesInDay || w.to < 0 || w.from == w.to {
-		return w, Errorf(Invalid, "gates: a window is %.100q: give days, times and a time zone, like \"sat 02:00-06:00 Europe/Brussels\" or \"mon-fri 22:00-02:00\"", text)
+		return w, Errorf(Invalid, "gates: a window is %.100q: give days, times and a time zone, "+
+			"like \"sat 02:00-06:00 Europe/Brussels\" or \"mon-fri 22:00-02:00\"", text)
 	}
 	if w.to < w.from {
 		w.to += minutesInDay
@@ -126,7 +129,9 @@ func parseWeekly(text string, zone *time.Location) (w window, clock string, ok b
 	w.zone = zone
 	if len(words) == 3 {
 		var err error
-		if w.zone, err = time.LoadLocation(words[2]); err != nil || words[2] == "" || strings.HasPrefix(strings.ToLower(words[2]), "local") { // nodes differ in that
+		// nodes differ in that
+		w.zone, err = time.LoadLocation(words[2])
+		if err != nil || words[2] == "" || strings.HasPrefix(strings.ToLower(words[2]), "local") {
 			return w, "", false
 		}
 	}
@@ -177,8 +182,8 @@ func (w window) opens(now time.Time) time.Time {
 	}
 }
 
-// reached returns when the clocks of the zone first reach a minute of a day. For a time that summer time skips or repeats, time.Date may be
-// an hour earlier or later.
+// reached returns when the clocks of the zone first reach a minute of a day. For a time that summer time skips or
+// repeats, time.Date may be an hour earlier or later.
 func (w window) reached(year int, month time.Month, day, minute int) time.Time {
 	clock := time.Date(year, month, day, 0, minute, 0, 0, time.UTC)
 	_, before := clock.Add(-24 * time.Hour).In(w.zone).Zone()
@@ -191,7 +196,8 @@ func (w window) reached(year int, month time.Month, day, minute int) time.Time {
 	return slices.MaxFunc([]time.Time{changed, clock.Add(-time.Duration(after) * time.Second)}, time.Time.Compare)
 }
 
-// ParseAt returns the time at which a write is to run: a date with a time, or the next "[DAYS] HH:MM [ZONE]". zone is the default. Error: Invalid.
+// ParseAt returns the time at which a write is to run: a date with a time, or the next "[DAYS] HH:MM [ZONE]". zone is
+// the default. Error: Invalid.
 func ParseAt(text string, now time.Time, zone *time.Location) (time.Time, error) {
 	at, err := ParseTime("at", text)
 	if err != nil {
@@ -213,7 +219,8 @@ func ParseAt(text string, now time.Time, zone *time.Location) (time.Time, error)
 	}
 	switch {
 	case err != nil || at.IsZero():
-		return at, Errorf(Invalid, "at is %.100q: give a time like \"sat 02:00\", \"sat 02:00 Europe/Brussels\" or 2026-01-31T02:00:00Z", text)
+		return at, Errorf(Invalid,
+			"at is %.100q: give a time like \"sat 02:00\", \"sat 02:00 Europe/Brussels\" or 2026-01-31T02:00:00Z", text)
 	case !at.After(now) || at.Sub(now) > RequestLife+time.Hour: // a week may have another hour
 		return at, Errorf(Invalid, "at is %s: give a time within the next 7 days", FormatTime(at))
 	}

@@ -41,7 +41,10 @@ func TestWindowsOpenInTheirTimeZone(t *testing.T) {
 			t.Errorf("%s at %s: opens at %s (%v), want %s", c.window, c.now, got, err, c.opens)
 		}
 	}
-	for _, bad := range []string{"", "sat", "sat 2-6", "sat 02:00", "sat 02:00-02:00", "caturday 02:00-03:00", "02:00-25:00", "02:00-03:00 Local", "02:00-03:00 Mars/Base", "02:00-03:00 "} {
+	for _, bad := range []string{
+		"", "sat", "sat 2-6", "sat 02:00", "sat 02:00-02:00", "caturday 02:00-03:00", "02:00-25:00",
+		"02:00-03:00 Local", "02:00-03:00 Mars/Base", "02:00-03:00 ",
+	} {
 		if err := (Gates{Windows: []string{bad}}).Validate(); CodeOf(err) != Invalid {
 			t.Errorf("%q: %v", bad, err)
 		}
@@ -54,8 +57,15 @@ func TestAtIsTheNextSuchTimeWithinAWeek(t *testing.T) {
 	now := utc(t, "2026-01-31 02:30")
 	zone := time.FixedZone("", -3600)
 	for text, want := range map[string]string{
-		"sat 02:00": "2026-01-31 03:00", "sat 02:00 UTC": "2026-02-07 02:00", "01:30": "2026-02-01 02:30", "2026-02-01 10:00": "2026-02-01 11:00",
-		"2026-02-01T10:00:00Z": "2026-02-01 10:00", "2026-01-30T10:00:00Z": "", "2026-02-08T10:00:00Z": "", "soon": "", "": "",
+		"sat 02:00":            "2026-01-31 03:00",
+		"sat 02:00 UTC":        "2026-02-07 02:00",
+		"01:30":                "2026-02-01 02:30",
+		"2026-02-01 10:00":     "2026-02-01 11:00",
+		"2026-02-01T10:00:00Z": "2026-02-01 10:00",
+		"2026-01-30T10:00:00Z": "",
+		"2026-02-08T10:00:00Z": "",
+		"soon":                 "",
+		"":                     "",
 	} {
 		if got, err := ParseAt(text, now, zone); (err != nil) != (want == "") || (err == nil && !got.Equal(utc(t, want))) {
 			t.Errorf("%q: %s, %v; want %q", text, got, err, want)
@@ -69,7 +79,8 @@ func TestDateInASkippedHourIsNotEarly(t *testing.T) {
 	if err != nil {
 		t.Fatal(err)
 	}
-	if got, err := ParseAt("2026-03-08 02:30", utc(t, "2026-03-07 12:00"), zone); err != nil || !got.Equal(utc(t, "2026-03-08 07:00")) {
+	if got, err := ParseAt("2026-03-08 02:30", utc(t, "2026-03-07 12:00"), zone); err != nil ||
+		!got.Equal(utc(t, "2026-03-08 07:00")) {
 		t.Errorf("%s, %v; want the end of the skipped hour", got, err)
 	}
 }
@@ -97,13 +108,16 @@ func TestGatesWeaken(t *testing.T) {
 
 // FuzzWindow checks that each valid window opens within 15 days, and that each accepted time is in the future.
 func FuzzWindow(f *testing.F) {
-	for _, seed := range []string{"sat 02:00-06:00 Europe/Brussels", "fri-mon,wed 22:00-02:00", "00:00-24:00", "sat 02:00", "24:00"} {
+	for _, seed := range []string{
+		"sat 02:00-06:00 Europe/Brussels", "fri-mon,wed 22:00-02:00", "00:00-24:00", "sat 02:00", "24:00",
+	} {
 		f.Add(seed, uint32(1774745000))
 	}
 	f.Fuzz(func(t *testing.T, text string, seconds uint32) {
 		now := time.Unix(int64(seconds), 0)
 		g := Gates{Windows: []string{text}}
-		if at := g.Opens(now); g.Validate() == nil && (at.Before(now) || at.Sub(now) > 15*24*time.Hour || !g.Opens(at).Equal(at)) {
+		if at := g.Opens(now); g.Validate() == nil &&
+			(at.Before(now) || at.Sub(now) > 15*24*time.Hour || !g.Opens(at).Equal(at)) {
 			t.Errorf("at %s it opens at %s", now, at)
 		}
 		if at, err := ParseAt(text, now, time.UTC); err == nil && !at.After(now) {

@@ -20,8 +20,8 @@ const (
 	maxDriftWait         = 3600
 )
 
-// DriftRule is what a resource, application, host, environment or organization states about drift. Each field that is not stated is
-// inherited from the next of these levels.
+// DriftRule is what a resource, application, host, environment or organization states about drift. Each field that is
+// not stated is inherited from the next of these levels.
 type DriftRule struct {
 	Drift         DriftMode `json:"drift,omitempty"`         // `report`, `enforce`, or `report-only`, which overrides enforce on all levels; default inherited, else report
 	DriftAttempts int       `json:"driftAttempts,omitempty"` // corrections in a row after which the agent gives up; default inherited, else 5
@@ -32,9 +32,11 @@ type DriftRule struct {
 func (r DriftRule) CheckDrift() error {
 	switch {
 	case r.Drift != "" && r.Drift != DriftReport && r.Drift != DriftEnforce && r.Drift != DriftReportOnly:
-		return Errorf(Invalid, "drift is %q: use report, enforce or report-only, or an empty text to inherit the mode", r.Drift)
+		return Errorf(Invalid,
+			"drift is %q: use report, enforce or report-only, or an empty text to inherit the mode", r.Drift)
 	case r.DriftAttempts < 0 || r.DriftAttempts > maxDriftAttempts:
-		return Errorf(Invalid, "driftAttempts is %d: give a number from 1 to %d, or 0 to inherit it", r.DriftAttempts, maxDriftAttempts)
+		return Errorf(Invalid, "driftAttempts is %d: give a number from 1 to %d, or 0 to inherit it",
+			r.DriftAttempts, maxDriftAttempts)
 	case r.DriftWait < 0 || r.DriftWait > maxDriftWait:
 		return Errorf(Invalid, "driftWait is %d: give 1 to %d seconds, or 0 to inherit it", r.DriftWait, maxDriftWait)
 	}

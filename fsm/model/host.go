@@ -67,8 +67,8 @@ func (h *HostRow) Parent() (table, key string) { return "environment", h.OwnerID
 // HostsOfOrganization returns the range of an organization's hosts.
 func HostsOfOrganization(orgID string) string { return "org/" + orgID }
 
-// ServiceSwitch overrides on one host whether a service of an application is enabled. A nil Enabled overrides nothing: the published
-// client sends null for services whose application does not state it.
+// ServiceSwitch overrides on one host whether a service of an application is enabled. A nil Enabled overrides nothing:
+// the published client sends null for services whose application does not state it.
 type ServiceSwitch struct {
 	Name    string `json:"name"`
 	Enabled *bool  `json:"enabled"` // overrides what the application says

@@ -13,7 +13,8 @@ import (
 
 	"golang.org/x/text/unicode/norm"
 ) // NewUUID makes an id in the contract's form (section 1.6): 32 upper-case hexadecimal digits, no dashes.
-// NewUUID returns an id in the contract's format (section 1.6): 32 upper-case hexadecimal digits without dashes. It panics if random fails.
+// NewUUID returns an id in the contract's format (section 1.6): 32 upper-case hexadecimal digits without dashes. It
+// panics if random fails.
 func NewUUID(random io.Reader) string {
 	var b [16]byte
 	if _, err := io.ReadFull(random, b[:]); err != nil {
@@ -25,8 +26,9 @@ func NewUUID(random io.Reader) string {
 // maxName is the maximum length of a name in bytes.
 const maxName = 255
 
-// CheckName returns Invalid for a name that cannot be a path segment (contract section 1.1), or that looks like another one: with
-// invisible characters, unusual spaces, or letters that are not in composed form. kind is the type of the object in the message.
+// CheckName returns Invalid for a name that cannot be a path segment (contract section 1.1), or that looks like another
+// one: with invisible characters, unusual spaces, or letters that are not in composed form. kind is the type of the
+// object in the message.
 func CheckName(kind, name string) error {
 	switch {
 	case name == "":
@@ -49,21 +51,25 @@ func CheckName(kind, name string) error {
 		case invisible(r):
 			return Errorf(Invalid, "%s: name %+q contains U+%04X, which is invisible: remove it", kind, name, r)
 		case r != ' ' && unicode.IsSpace(r):
-			return Errorf(Invalid, "%s: name %+q contains U+%04X, which looks like a space: write an ordinary space", kind, name, r)
+			return Errorf(Invalid, "%s: name %+q contains U+%04X, which looks like a space: write an ordinary space",
+				kind, name, r)
 		}
 	}
 	if !norm.NFC.IsNormalString(name) {
-		return Errorf(Invalid, "%s: name %+q is not in composed form (NFC), so it looks like %+q: write that", kind, name, norm.NFC.String(name))
+		return Errorf(Invalid, "%s: name %+q is not in composed form (NFC), so it looks like %+q: write that",
+			kind, name, norm.NFC.String(name))
 	}
 	return nil
 }
 
-// invisible reports whether a character is invisible: text direction, zero width, fillers, variation selectors and line separators.
+// invisible reports whether a character is invisible: text direction, zero width, fillers, variation selectors and line
+// separators.
 func invisible(r rune) bool {
 	if r < 0x80 {
 		return false // control characters are checked separately
 	}
-	return unicode.In(r, unicode.Cf, unicode.Other_Default_Ignorable_Code_Point, unicode.Variation_Selector, unicode.Zl, unicode.Zp) &&
+	return unicode.In(r, unicode.Cf, unicode.Other_Default_Ignorable_Code_Point,
+		unicode.Variation_Selector, unicode.Zl, unicode.Zp) &&
 		!unicode.Is(unicode.Prepended_Concatenation_Mark, r)
 }
 
@@ -78,7 +84,8 @@ func FormatTime(t time.Time) string {
 	return t.UTC().Format(timeForm)
 }
 
-// ParseTime parses a time in the contract's format or RFC 3339; "" is the zero time. Errors are Invalid and name the field.
+// ParseTime parses a time in the contract's format or RFC 3339; "" is the zero time. Errors are Invalid and name the
+// field.
 func ParseTime(field, s string) (time.Time, error) {
 	if s == "" {
 		return time.Time{}, nil

@@ -71,7 +71,8 @@ type InstanceRow struct {
 	Gone         bool   `json:"gone,omitempty"`         // the machine was deleted on the platform
 	Seeded       bool   `json:"seeded,omitempty"`       // its token may still be on the platform
 
-	// Addresses are the MAC addresses with which the machine boots from the network. No other machine of the cluster has one of them.
+	// Addresses are the MAC addresses with which the machine boots from the network. No other machine of the cluster has
+	// one of them.
 	Addresses []string `json:"addresses,omitempty"`
 }
 
@@ -81,7 +82,8 @@ func (*InstanceRow) Table() string { return "machine" }
 // Key returns the host's id.
 func (i *InstanceRow) Key() string { return i.HostID }
 
-// Ranges returns the instances of the organization, the one with its id, those with a handle, and those with the same machine id or address.
+// Ranges returns the instances of the organization, the one with its id, those with a handle, and those with the same
+// machine id or address.
 func (i *InstanceRow) Ranges() []string {
 	ranges := []string{InstancesOf(i.OrgID), InstanceWithID(i.ID)}
 	if i.Handle != "" {
@@ -96,7 +98,8 @@ func (i *InstanceRow) Ranges() []string {
 	return ranges
 }
 
-// WithAddress returns the range of the instance, or of the destruction, that holds a MAC address in lower case with colons.
+// WithAddress returns the range of the instance, or of the destruction, that holds a MAC address in lower case with
+// colons.
 func WithAddress(mac string) string { return "mac/" + mac }
 
 // NoAgent says why an agentless host gets no applications and no actions of an agent.

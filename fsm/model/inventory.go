@@ -80,8 +80,9 @@ func (d *DocumentRow) Parent() (table, key string) { return "host", d.HostID }
 // DocumentKey returns the key of a DocumentRow.
 func DocumentKey(hostID, command string) string { return hostID + "/" + command }
 
-// DocumentHistory is the row that owns the earlier versions of a document. They may be too many for the commit that deletes the
-// document, so they are deleted later: the history is left until then, and a new document of the same key gets another one.
+// DocumentHistory is the row that owns the earlier versions of a document. They may be too many for the commit that
+// deletes the document, so they are deleted later: the history is left until then, and a new document of the same key
+// gets another one.
 type DocumentHistory struct {
 	ID       string    `json:"id"`
 	OrgID    string    `json:"orgId"`
@@ -107,8 +108,8 @@ func (h *DocumentHistory) Ranges() []string { return []string{ObjectsOf(h.OrgID)
 // Parent returns the organization.
 func (h *DocumentHistory) Parent() (table, key string) { return "organization", h.OrgID }
 
-// DocumentVersionRow is the row of an earlier version of a document. Its value is the content with its Digest, or else a difference
-// to the content Base.
+// DocumentVersionRow is the row of an earlier version of a document. Its value is the content with its Digest, or else
+// a difference to the content Base.
 type DocumentVersionRow struct {
 	DocumentVersion
 	OrgID    string    `json:"orgId"`

@@ -63,8 +63,8 @@ type Job struct {
 	preserved
 }
 
-// UnmarshalJSON keeps unknown fields and empty values. A field of the selection that the caller empties afterwards is written as
-// empty, since an update keeps the fields that its body lacks.
+// UnmarshalJSON keeps unknown fields and empty values. A field of the selection that the caller empties afterwards is
+// written as empty, since an update keeps the fields that its body lacks.
 func (j *Job) UnmarshalJSON(data []byte) error {
 	if err := decode(data, j); err != nil {
 		return err
@@ -164,14 +164,17 @@ func (j *Job) Validate() error {
 		t, err = ParseJobInput(j.Input)
 		c.check(err)
 	}
-	if action := JobAction(j.Action); (action == JobRunOrchestration) != (t.Orchestration != "") || (action == JobRunPipeline) != (t.Pipeline != "") {
-		c.fail("%s takes the input organizations/ORG/orchestrations/NAME, %s takes organizations/ORG/pipelines/NAME, and no other action does", JobRunOrchestration, JobRunPipeline)
+	if action := JobAction(j.Action); (action == JobRunOrchestration) != (t.Orchestration != "") ||
+		(action == JobRunPipeline) != (t.Pipeline != "") {
+		c.fail("%s takes the input organizations/ORG/orchestrations/NAME, %s takes organizations/ORG/pipelines/NAME, "+
+			"and no other action does", JobRunOrchestration, JobRunPipeline)
 	}
 	j.validateSelection(&c)
 	return c.err()
 }
 
-// validateSelection checks the fields of a job with a selector. Ignoring a misspelled one could reach all hosts at once.
+// validateSelection checks the fields of a job with a selector. Ignoring a misspelled one could reach all hosts at
+// once.
 func (j *Job) validateSelection(c *checker) {
 	if j.Query == "" {
 		if len(j.Arguments) > 0 || j.Waves() != (Waves{}) {
@@ -189,7 +192,8 @@ func (j *Job) validateSelection(c *checker) {
 	known := fieldsOf(nil, reflect.ValueOf(j).Elem())
 	for _, name := range slices.Sorted(maps.Keys(j.fields)) {
 		if !slices.ContainsFunc(known, func(f field) bool { return f.name == name }) {
-			c.fail("a job with a selector has no field %.40q: it takes action, arguments, q, batch, maxFailures, canary, check and soak", name)
+			c.fail("a job with a selector has no field %.40q: it takes action, arguments, q, batch, maxFailures, canary, "+
+				"check and soak", name)
 		}
 	}
 }
@@ -225,7 +229,9 @@ func ParseJobInput(input string) (JobTarget, error) {
 		*into[i/2] = parts[i+1]
 	}
 	if !ok {
-		return JobTarget{}, Errorf(Invalid, "input is %q: give the path of a host, organizations/ORG/environments/ENV/hosts/HOST, followed by /applications/APP/handlers/NAME for %s", input, JobRunHandler)
+		return JobTarget{}, Errorf(Invalid, "input is %q: give the path of a host, "+
+			"organizations/ORG/environments/ENV/hosts/HOST, followed by /applications/APP/handlers/NAME for %s",
+			input, JobRunHandler)
 	}
 	return t, nil
 }
@@ -283,8 +289,8 @@ func (j *JobRow) Ranges() []string {
 // ScheduledJobs is the range of all jobs with a next run.
 const ScheduledJobs = "scheduled"
 
-// NextRun returns the first run after a time, or zero: with a cron expression its next match from the job's date on, otherwise
-// the date itself, once.
+// NextRun returns the first run after a time, or zero: with a cron expression its next match from the job's date on,
+// otherwise the date itself, once.
 func (j *JobRow) NextRun(after time.Time) time.Time {
 	if on, _ := j.Document.On(); !on {
 		return time.Time{}

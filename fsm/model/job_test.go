@@ -25,7 +25,8 @@ func TestCronNext(t *testing.T) {
 		{"0 12 * dec sun", "2026-03-02 00:00 Mon", "2026-12-06 12:00 Sun"},
 		{"59 23 31 12 *", "2026-12-31 23:59 Thu", "2027-12-31 23:59 Fri"},
 		{"0 22-2 * * *", "2026-03-01 23:30 Sun", "2026-03-02 00:00 Mon"},
-		{"0 0 */2 * mon", "2026-03-02 00:00 Mon", "2026-03-09 00:00 Mon"}, // a field that begins with * does not count as given
+		// A field that begins with * does not count as given.
+		{"0 0 */2 * mon", "2026-03-02 00:00 Mon", "2026-03-09 00:00 Mon"},
 		{"10/20 * * * *", "2026-03-01 10:11 Sun", "2026-03-01 10:30 Sun"},
 	} {
 		after, err := time.Parse(form, c.after)
@@ -48,9 +49,11 @@ func TestCronNext(t *testing.T) {
 
 func TestCronRefuses(t *testing.T) {
 	for cron, what := range map[string]string{
-		"": "five", "* * * *": "4 fields", "60 * * * *": "minute", "* 24 * * *": "hour", "* * 0 * *": "day of the month", "* * * 13 *": "month",
+		"": "five", "* * * *": "4 fields", "60 * * * *": "minute", "* 24 * * *": "hour",
+		"* * 0 * *": "day of the month", "* * * 13 *": "month",
 		"* * * * 8": "day of the week", "*/0 * * * *": "minute", "*/-1 * * * *": "minute", "1-2-3 * * * *": "minute",
-		"0 0 30 2 *": "never comes", "@daily": "1 fields", "a * * * *": "minute", "0 0 * foo *": "month", "0 0 L * *": "day of the month", "TZ=UTC 0 0 * *": "minute",
+		"0 0 30 2 *": "never comes", "@daily": "1 fields", "a * * * *": "minute", "0 0 * foo *": "month",
+		"0 0 L * *": "day of the month", "TZ=UTC 0 0 * *": "minute",
 		strings.Repeat("1,", 200) + "1 * * * *": "at most 256",
 	} {
 		if _, err := model.ParseCron(cron); model.CodeOf(err) != model.Invalid || !strings.Contains(err.Error(), what) {
@@ -96,17 +99,29 @@ func TestJobDocument(t *testing.T) {
 	if err != nil {
 		t.Fatal(err)
 	}
-	for _, want := range []string{`"enabled":"true"`, `"cron":"* * * * *"`, `"operation":{"desciption":"NONE","operation":"NONE"}`, `"more":[1]`} {
+	for _, want := range []string{
+		`"enabled":"true"`,
+		`"cron":"* * * * *"`,
+		`"operation":{"desciption":"NONE","operation":"NONE"}`,
+		`"more":[1]`,
+	} {
 		if !strings.Contains(string(b), want) {
 			t.Errorf("%s lacks %s", b, want)
 		}
 	}
-	if b, _ := json.Marshal(model.Job{Name: "j"}); !strings.Contains(string(b), `"cron":"","date":"","description":"","input":""`) {
+	if b, _ := json.Marshal(model.Job{Name: "j"}); !strings.Contains(string(b),
+		`"cron":"","date":"","description":"","input":""`) {
 		t.Errorf("an empty one: %s", b)
 	}
 	for change, what := range map[string]string{
-		`{"enabled":"perhaps"}`: "enabled", `{"cron":"x"}`: "five", `{"date":"tomorrow"}`: "date", `{"operation":[]}`: "operation", `{"action":""}`: "action is missing",
-		`{"input":"organizations/o/hosts/h"}`: "input", `{"input":"organizations/o/environments/e/hosts/h/applications/a"}`: "input", `{"name":"a/b"}`: "job",
+		`{"enabled":"perhaps"}`:               "enabled",
+		`{"cron":"x"}`:                        "five",
+		`{"date":"tomorrow"}`:                 "date",
+		`{"operation":[]}`:                    "operation",
+		`{"action":""}`:                       "action is missing",
+		`{"input":"organizations/o/hosts/h"}`: "input",
+		`{"input":"organizations/o/environments/e/hosts/h/applications/a"}`: "input",
+		`{"name":"a/b"}`: "job",
 	} {
 		bad, err := model.Merge(j, []byte(change))
 		if err == nil {

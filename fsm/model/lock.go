@@ -25,5 +25,6 @@ func (l Lock) CheckUnlocked(what string) error {
 	case l.LockedBy == "":
 		return Errorf(Conflict, "%s is locked: unlock it first", what)
 	}
-	return Errorf(Conflict, "%s is locked by %s since %s UTC: unlock it first", what, l.LockedBy, l.LockedAt.UTC().Format(time.DateTime))
+	return Errorf(Conflict, "%s is locked by %s since %s UTC: unlock it first", what,
+		l.LockedBy, l.LockedAt.UTC().Format(time.DateTime))
 }

@@ -36,8 +36,8 @@ const (
 	StepEnroll MachineStep = "enroll" // wait until the machine's agent enrolls
 )
 
-// MachineWork is the row of a driver's work on a machine (design section 9). A machine has at most one. The destruction of a
-// machine continues after its host was deleted.
+// MachineWork is the row of a driver's work on a machine (design section 9). A machine has at most one. The destruction
+// of a machine continues after its host was deleted.
 type MachineWork struct {
 	InstanceID string        `json:"instanceId"`
 	OrgID      string        `json:"orgId"`
@@ -101,7 +101,8 @@ func (*MachineWork) Table() string { return "machinework" }
 // Key returns the id of the instance.
 func (w *MachineWork) Key() string { return w.InstanceID }
 
-// Ranges returns the work of the organization, of the platform and of the host, that which holds an address, and all open or all failed work.
+// Ranges returns the work of the organization, of the platform and of the host, that which holds an address, and all
+// open or all failed work.
 func (w *MachineWork) Ranges() []string {
 	rs := []string{MachineWorkOf(w.OrgID), MachineWorkOfPlatform(w.PlatformID), MachineWorkOfHost(w.HostID)}
 	for _, address := range w.Addresses {
@@ -190,7 +191,8 @@ type PlatformObject struct {
 	Boot *UnknownBoot `json:"boot,omitempty"` // of an unknown machine
 }
 
-// UnknownBoot is the last network boot of a machine that belongs to no host. All but the address and the time are its own claims.
+// UnknownBoot is the last network boot of a machine that belongs to no host. All but the address and the time are its
+// own claims.
 type UnknownBoot struct {
 	MAC      string    `json:"mac"`                       // of the card that booted
 	Serial   string    `json:"serial,omitempty"`          // serial number
@@ -228,11 +230,14 @@ func (b *LooseBool) UnmarshalJSON(data []byte) error {
 	return Errorf(Invalid, "createDistribution: give true or false, not %s", data)
 }
 
-// Hostname turns the name of a host into one that a machine accepts: at most 63 lower-case letters, digits, dashes and dots (RFC 1123).
+// Hostname turns the name of a host into one that a machine accepts: at most 63 lower-case letters, digits, dashes and
+// dots (RFC 1123).
 func Hostname(name string) string {
 	var labels []string
 	for label := range strings.SplitSeq(strings.ToLower(name), ".") {
-		if words := strings.FieldsFunc(label, func(r rune) bool { return (r < 'a' || r > 'z') && (r < '0' || r > '9') }); len(words) > 0 {
+		if words := strings.FieldsFunc(label, func(r rune) bool {
+			return (r < 'a' || r > 'z') && (r < '0' || r > '9')
+		}); len(words) > 0 {
 			labels = append(labels, strings.Join(words, "-"))
 		}
 	}

@@ -25,8 +25,10 @@ func TestUUIDHasTheContractsForm(t *testing.T) {
 func TestNames(t *testing.T) {
 	for _, c := range []struct{ name, text string }{
 		{"Web 1", ""}, {"DB (Master)", ""}, {"a[b].c", ""}, {"é", ""}, {"...", ""},
-		{"", "missing"}, {"a/b", "cannot be part of a URL"}, {"50%", "cannot be part of a URL"}, {" a", "white space"}, {"a\n", "white space"}, {"a\x01b", "control"},
-		{".", "cannot be part of a URL"}, {"..", "cannot be part of a URL"}, {strings.Repeat("x", 256), "256 bytes"}, {"a\xff", "UTF-8"},
+		{"", "missing"}, {"a/b", "cannot be part of a URL"}, {"50%", "cannot be part of a URL"}, {" a", "white space"},
+		{"a\n", "white space"}, {"a\x01b", "control"},
+		{".", "cannot be part of a URL"}, {"..", "cannot be part of a URL"},
+		{strings.Repeat("x", 256), "256 bytes"}, {"a\xff", "UTF-8"},
 	} {
 		err := model.CheckName("host", c.name)
 		switch {
@@ -43,7 +45,8 @@ func TestTimes(t *testing.T) {
 	if err != nil || model.FormatTime(at) != "2018-04-04T13:37:30.612+0000" {
 		t.Errorf("got %v %v", model.FormatTime(at), err)
 	}
-	if _, err := model.ParseTime("date", "tomorrow"); model.CodeOf(err) != model.Invalid || !strings.Contains(err.Error(), "date") {
+	if _, err := model.ParseTime("date", "tomorrow"); model.CodeOf(err) != model.Invalid ||
+		!strings.Contains(err.Error(), "date") {
 		t.Errorf("got %v", err)
 	}
 	if none, err := model.ParseTime("date", ""); err != nil || model.FormatTime(none) != "" {
@@ -56,7 +59,8 @@ func TestTimes(t *testing.T) {
 
 func TestDecodeSaysWhatToChange(t *testing.T) {
 	for _, c := range []struct{ body, text string }{
-		{"", "empty"}, {"{", "is truncated"}, {"{\"name\":\n x}", "line 2, column 2"}, {`{"name":1}`, "name must be a string"},
+		{"", "empty"}, {"{", "is truncated"}, {"{\"name\":\n x}", "line 2, column 2"},
+		{`{"name":1}`, "name must be a string"},
 		{`[]`, "must be an object"}, {`{} {}`, "after top-level value"}, {`{"settings":{}}`, "settings must be a list"},
 		{`{"applications":[1]}`, "a string"},
 	} {
@@ -65,7 +69,8 @@ func TestDecodeSaysWhatToChange(t *testing.T) {
 			t.Errorf("%s: got %v, want a message with %q", c.body, err, c.text)
 		}
 	}
-	if _, err := model.Decode[model.Application]([]byte(`{"files":[{"mode":644}]}`)); err == nil || !strings.Contains(err.Error(), "mode must be a string") {
+	if _, err := model.Decode[model.Application]([]byte(`{"files":[{"mode":644}]}`)); err == nil ||
+		!strings.Contains(err.Error(), "mode must be a string") {
 		t.Errorf("a number for a mode: %v", err)
 	}
 }
@@ -166,7 +171,9 @@ func TestServerFieldsAreDropped(t *testing.T) {
 	if err != nil {
 		t.Fatal(err)
 	}
-	for _, gone := range []string{`"uuid"`, `"version"`, `"organization"`, `"locked":true`, `"canPull":true`, "publishedAs"} {
+	for _, gone := range []string{
+		`"uuid"`, `"version"`, `"organization"`, `"locked":true`, `"canPull":true`, "publishedAs",
+	} {
 		if bytes.Contains(text, []byte(gone)) {
 			t.Errorf("%s is still there: %s", gone, text)
 		}
@@ -178,11 +185,15 @@ func TestValidateApplication(t *testing.T) {
 	for _, c := range []struct{ doc, text string }{
 		{`{"name":"x",` + ok + `}`, ""},
 		{`{` + ok + `}`, "name is missing"},
-		{`{"name":"x","handlers":[{"on":["k"],"do":[{"action":"update","resource":"file://g"}]}],` + ok + `}`, `handler 1 names the file "g", which the application does not have`},
-		{`{"name":"x","handlers":[{"name":"H","do":[{"action":"restart","resource":"service://t"}]}],` + ok + `}`, `handler "H" names the service "t"`},
+		{`{"name":"x","handlers":[{"on":["k"],"do":[{"action":"update","resource":"file://g"}]}],` + ok + `}`,
+			`handler 1 names the file "g", which the application does not have`},
+		{`{"name":"x","handlers":[{"name":"H","do":[{"action":"restart","resource":"service://t"}]}],` + ok + `}`,
+			`handler "H" names the service "t"`},
 		{`{"name":"x","handlers":[{"do":[{"action":"explode","resource":"file://f"}]}],` + ok + `}`, `action is "explode"`},
-		{`{"name":"x","handlers":[{"do":[{"action":"execute","resource":"service://s"}]}],` + ok + `}`, "execute goes with a file"},
-		{`{"name":"x","handlers":[{"do":[{"action":"reload","resource":"file://f"}]}],` + ok + `}`, "reload goes with a service"},
+		{`{"name":"x","handlers":[{"do":[{"action":"execute","resource":"service://s"}]}],` + ok + `}`,
+			"execute goes with a file"},
+		{`{"name":"x","handlers":[{"do":[{"action":"reload","resource":"file://f"}]}],` + ok + `}`,
+			"reload goes with a service"},
 		{`{"name":"x","handlers":[{"do":[{"action":"update","resource":"f"}]}],` + ok + `}`, "write file://NAME"},
 		{`{"name":"x","handlers":[{"on":[""],"do":[]}]}`, "on holds an empty text"},
 		{`{"name":"x","files":[{"name":"f","path":"etc/f"}]}`, "must be absolute"},
@@ -191,14 +202,16 @@ func TestValidateApplication(t *testing.T) {
 		{`{"name":"x","files":[{"name":"f","path":"/f","mode":"8"}]}`, "octal"},
 		{`{"name":"x","files":[{"name":"f","path":"/f","mode":"0648"}]}`, "octal"},
 		{`{"name":"x","files":[{"name":"f","path":"/f"},{"name":"f","path":"/g"}]}`, `file name "f" is given twice`},
-		{`{"name":"x","files":[{"name":"f","path":"/f"}],"directories":[{"name":"d","path":"/f"}]}`, `path "/f" is given twice`},
+		{`{"name":"x","files":[{"name":"f","path":"/f"}],"directories":[{"name":"d","path":"/f"}]}`,
+			`path "/f" is given twice`},
 		{`{"name":"x","files":[{"name":"f","path":"/f","owner":"a:b"}]}`, "owner and group"},
 		{`{"name":"x","packages":[{"name":"a","names":{"brew":"b"}}]}`, "not a package manager"},
 		{`{"name":"x","packages":[{"name":"a","names":{"dnf":"b,apt=c"}}]}`, "cannot be used on a machine"},
 		{`{"name":"x","packages":[{"name":"a","version":"1.*"}]}`, "cannot be the version"},
 		{`{"name":"x","packages":[{"name":"a","ensure":"absent","hold":true}]}`, "no version and no hold"},
 		{`{"name":"x","packages":[{"name":"a","ensure":"newest"}]}`, "use present or absent"},
-		{`{"name":"x","repositories":[{"name":"a","location":"http://example.com","managers":["brew"]}]}`, "not a package manager"},
+		{`{"name":"x","repositories":[{"name":"a","location":"http://example.com","managers":["brew"]}]}`,
+			"not a package manager"},
 		{`{"name":"x","packages":[{"name":"--force"}]}`, "cannot be used on a machine"},
 		{`{"name":"x","packages":[{"name":"a"},{"name":"a"}]}`, "twice"},
 		{`{"name":"x","services":[{"name":"a b"}]}`, "cannot be used on a machine"},
@@ -208,7 +221,8 @@ func TestValidateApplication(t *testing.T) {
 		{`{"name":"x","groups":[{"name":""}]}`, "group: name is missing"},
 		{`{"name":"x","repositories":[{"name":"r","location":"https://deb.example.com/debian bookworm","components":["main"]}]}`, ""},
 		{`{"name":"x","repositories":[{"name":"r"}]}`, `repository "r": location is missing: give a URL`},
-		{`{"name":"x","repositories":[{"name":"r","location":"https://deb.example.com s"}]}`, `repository "r": the suite s has no component: add one`},
+		{`{"name":"x","repositories":[{"name":"r","location":"https://deb.example.com s"}]}`,
+			`repository "r": the suite s has no component: add one`},
 		{`{"name":"x","parameters":[{"name":"p","key":"_p"}]}`, "reserved"},
 		{`{"name":"x","parameters":[{"name":"p","key":"k"},{"name":"q","key":"k"}]}`, `parameter key "k" is given twice`},
 		{`{"name":"x","parameters":[{"name":"p","key":"k","schema":{"secret":"yes"}}]}`, "true or false"},
@@ -233,12 +247,15 @@ func TestNamesThatAgentsRefuseAreInvalid(t *testing.T) {
 	for doc, valid := range map[string]bool{
 		`"packages":[{"name":"libstdc++6:i386"},{"name":"g++"},{"name":"python3.11"}]`: true,
 		`"packages":[{"name":"Nginx"}]`: true, `"packages":[{"name":"a_b"}]`: true, `"packages":[{"name":"nginx-"}]`: false,
-		`"packages":[{"name":"a~b"}]`: false, `"packages":[{"name":"a@b"}]`: false, `"packages":[{"name":"` + long + `"}]`: false,
+		`"packages":[{"name":"a~b"}]`: false, `"packages":[{"name":"a@b"}]`: false,
+		`"packages":[{"name":"` + long + `"}]`:                               false,
 		`"services":[{"name":"getty@tty1"},{"name":"dev-disk\\x2d1.mount"}]`: true, `"services":[{"name":"a+b"}]`: false,
 		`"users":[{"name":"_apt","groups":["www-data","33"],"loginGroup":"adm"}]`: true, `"users":[{"name":"1st"}]`: false,
-		`"users":[{"name":"u","groups":["a b"]}]`: false, `"users":[{"name":"u","loginGroup":"a:b"}]`: false, `"groups":[{"name":"1st"}]`: false,
+		`"users":[{"name":"u","groups":["a b"]}]`: false, `"users":[{"name":"u","loginGroup":"a:b"}]`: false,
+		`"groups":[{"name":"1st"}]`:                     false,
 		`"directories":[{"name":"d","path":"/srv/d/"}]`: true, `"directories":[{"name":"d","path":"/"}]`: false,
-		`"directories":[{"name":"d","path":"/srv/` + long + `"}]`: false, `"files":[{"name":"f","path":"` + strings.Repeat("/abcdefg", 512) + `"}]`: false,
+		`"directories":[{"name":"d","path":"/srv/` + long + `"}]`:                    false,
+		`"files":[{"name":"f","path":"` + strings.Repeat("/abcdefg", 512) + `"}]`:    false,
 		`"directories":[{"name":"d","path":"/srv/d/"},{"name":"e","path":"/srv/d"}]`: false,
 	} {
 		app, err := model.Decode[model.Application]([]byte(`{"name":"x",` + doc + `}`))
@@ -258,7 +275,8 @@ func TestNamesThatAgentsRefuseAreInvalid(t *testing.T) {
 
 func TestLinks(t *testing.T) {
 	for _, ok := range []string{
-		"organizations/o/settings/k", "organizations/o/environments/e/settings/k", "organizations/o/environments/e/hosts/h/settings/k.l",
+		"organizations/o/settings/k", "organizations/o/environments/e/settings/k",
+		"organizations/o/environments/e/hosts/h/settings/k.l",
 		"organizations/o/environments/e/hosts/h/applications/a b/settings/k",
 	} {
 		l, err := model.ParseLink(ok)
@@ -266,7 +284,10 @@ func TestLinks(t *testing.T) {
 			t.Errorf("%s: %v %v", ok, l, err)
 		}
 	}
-	for _, bad := range []string{"", "settings/k", "/organizations/o/settings/k", "organizations//settings/k", "organizations/o/hosts/h/settings/k", "organizations/o/settings/", "organizations/o"} {
+	for _, bad := range []string{
+		"", "settings/k", "/organizations/o/settings/k", "organizations//settings/k", "organizations/o/hosts/h/settings/k",
+		"organizations/o/settings/", "organizations/o",
+	} {
 		if _, err := model.ParseLink(bad); model.CodeOf(err) != model.Invalid {
 			t.Errorf("%q was taken: %v", bad, err)
 		}
@@ -278,7 +299,8 @@ func TestSettingKinds(t *testing.T) {
 		s    model.Setting
 		want model.SettingKind
 	}{
-		{model.Setting{}, model.SettingSimple}, {model.Setting{Link: "l"}, model.SettingLink}, {model.Setting{Property: "p"}, model.SettingProperty},
+		{model.Setting{}, model.SettingSimple}, {model.Setting{Link: "l"}, model.SettingLink},
+		{model.Setting{Property: "p"}, model.SettingProperty},
 		{model.Setting{Link: "l", Property: "p"}, model.SettingSimple},
 	} {
 		if got := c.s.Kind(); got != c.want {
@@ -332,8 +354,12 @@ func FuzzApplication(f *testing.F) {
 }
 
 func FuzzLink(f *testing.F) {
-	for _, link := range []string{"organizations/o/environments/e/hosts/h/applications/a/settings/k", "organizations/o/platforms/p/settings/k",
-		"organizations/o/environments/e/hosts/h/platform/settings/k", "organizations/o/hostgroups/g/settings/k"} {
+	for _, link := range []string{
+		"organizations/o/environments/e/hosts/h/applications/a/settings/k",
+		"organizations/o/platforms/p/settings/k",
+		"organizations/o/environments/e/hosts/h/platform/settings/k",
+		"organizations/o/hostgroups/g/settings/k",
+	} {
 		f.Add(link)
 	}
 	f.Fuzz(func(t *testing.T, link string) {

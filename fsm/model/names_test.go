@@ -35,7 +35,9 @@ func TestLookalikeNamesAreRefused(t *testing.T) {
 		err := model.CheckName("host", c.name)
 		if model.CodeOf(err) != model.Invalid || !strings.Contains(err.Error(), c.want) {
 			t.Errorf("%s: %v, want %s", what, err, c.want)
-		} else if strings.ContainsFunc(err.Error(), func(r rune) bool { return r == '\u202e' || r == '\u200b' || r == '\u2066' }) {
+		} else if strings.ContainsFunc(err.Error(), func(r rune) bool {
+			return r == '\u202e' || r == '\u200b' || r == '\u2066'
+		}) {
 			t.Errorf("%s: the text itself turns: %q", what, err)
 		}
 		s := model.Setting{Key: c.name}
@@ -43,7 +45,10 @@ func TestLookalikeNamesAreRefused(t *testing.T) {
 			t.Errorf("%s as a key: %v", what, err)
 		}
 	}
-	for _, name := range []string{"Web 1 (old) [x]", "café", "Größe", "日本 語", "한국어", "Việt Nam", "עברית", "العربية", "हिन्दी", "ไทย", "🐧", "a.b:c@d", "«»", "\u0600"} {
+	for _, name := range []string{
+		"Web 1 (old) [x]", "café", "Größe", "日本 語", "한국어", "Việt Nam", "עברית", "العربية",
+		"हिन्दी", "ไทย", "🐧", "a.b:c@d", "«»", "\u0600",
+	} {
 		if err := model.CheckName("host", name); err != nil {
 			t.Errorf("%s: %v", name, err)
 		}

@@ -33,8 +33,8 @@ type ChannelTarget struct {
 	Codes []string // with which addresses have agreed
 }
 
-// Target parses the value of the channel: {"to": "ops@example.org"}, also with a list and with "codes", or {"webHookUrl": "https://..."}. The
-// error is Conflict and does not contain the value, which is secret.
+// Target parses the value of the channel: {"to": "ops@example.org"}, also with a list and with "codes", or
+// {"webHookUrl": "https://..."}. The error is Conflict and does not contain the value, which is secret.
 func (n *NotificationChannel) Target() (ChannelTarget, error) {
 	var v struct {
 		To         json.RawMessage `json:"to"`
@@ -42,12 +42,15 @@ func (n *NotificationChannel) Target() (ChannelTarget, error) {
 		WebHookURL string          `json:"webHookUrl"`
 	}
 	if json.Unmarshal([]byte(n.Value), &v) != nil || (len(v.To) == 0 && v.WebHookURL == "") {
-		return ChannelTarget{}, Errorf(Conflict, `the value of channel %q has no target: give {"to": "ops@example.org"} for mail, or {"webHookUrl": "https://..."}`, n.Name)
+		return ChannelTarget{}, Errorf(Conflict,
+			`the value of channel %q has no target: give {"to": "ops@example.org"} for mail, or {"webHookUrl": "https://..."}`,
+			n.Name)
 	}
 	if v.WebHookURL != "" {
 		u, err := url.Parse(v.WebHookURL)
 		if err != nil || (u.Scheme != "https" && u.Scheme != "http") || u.Hostname() == "" || u.User != nil {
-			return ChannelTarget{}, Errorf(Conflict, "webHookUrl in the value of channel %q is not a valid URL: give one like https://chat.example.org/in/...", n.Name)
+			return ChannelTarget{}, Errorf(Conflict,
+				"webHookUrl in the value of channel %q is not a valid URL: give one like https://chat.example.org/in/...", n.Name)
 		}
 		return ChannelTarget{URL: u}, nil
 	}
@@ -59,11 +62,13 @@ func (n *NotificationChannel) Target() (ChannelTarget, error) {
 		to = nil
 	}
 	if len(to) == 0 || len(to) > maxNoticeMails {
-		return ChannelTarget{}, Errorf(Conflict, "to in the value of channel %q: give an address, or a list of up to %d", n.Name, maxNoticeMails)
+		return ChannelTarget{}, Errorf(Conflict, "to in the value of channel %q: give an address, or a list of up to %d",
+			n.Name, maxNoticeMails)
 	}
 	for i, text := range to {
 		if a, err := mail.ParseAddress(text); err != nil || a.Address != text || strings.ContainsAny(text, "\r\n") {
-			return ChannelTarget{}, Errorf(Conflict, "to in the value of channel %q: number %d is not an address like ops@example.org", n.Name, i+1)
+			return ChannelTarget{}, Errorf(Conflict,
+				"to in the value of channel %q: number %d is not an address like ops@example.org", n.Name, i+1)
 		}
 	}
 	return ChannelTarget{Mail: to, Codes: v.Codes}, nil
@@ -101,7 +106,8 @@ func (t ChannelTarget) Shown() string {
 // GetsEvents reports that a channel may be sent events of the whole organization.
 func (n NotificationChannel) GetsEvents() bool { return true }
 
-// Wants reports whether the channel gets notices of an action type. Questions follow drift, and gates errors, unless the channel lists them.
+// Wants reports whether the channel gets notices of an action type. Questions follow drift, and gates errors, unless
+// the channel lists them.
 func (n *NotificationChannel) Wants(action string) bool {
 	for _, v := range n.NotifiableViews {
 		if v.ActionType == action {

@@ -28,7 +28,8 @@ type OrderedHostgroup struct {
 	Hostgroup Hostgroup `json:"hostGroup"`
 }
 
-// Operation is one step of an orchestration: a handler of an application, an action on one of its services, or an action of Muster.
+// Operation is one step of an orchestration: a handler of an application, an action on one of its services, or an
+// action of Muster.
 type Operation struct {
 	Position      int            `json:"position"` // place in the order of operations
 	Application   string         `json:"application"`
@@ -86,7 +87,8 @@ func (o *Orchestration) Validate() error {
 		c.fail("waves: an orchestration has no canary: put that host first in its host group, or name it when you start a run")
 	}
 	if len(o.Operations) > maxOperations || len(ToJSON(o.Operations)) > maxOperationsBytes {
-		c.fail("an orchestration has at most %d operations of %d bytes in all: install long scripts with an application", maxOperations, maxOperationsBytes)
+		c.fail("an orchestration has at most %d operations of %d bytes in all: install long scripts with an application",
+			maxOperations, maxOperationsBytes)
 		return c.err()
 	}
 	for i, op := range o.OrderedOperations() {
@@ -113,15 +115,19 @@ func (c *checker) orderedGroups(groups []OrderedHostgroup) {
 
 // OrderedOperations returns the operations by position. Those with equal positions keep their order.
 func (o *Orchestration) OrderedOperations() []Operation {
-	return slices.SortedStableFunc(slices.Values(o.Operations), func(a, b Operation) int { return cmp.Compare(a.Position, b.Position) })
+	return slices.SortedStableFunc(slices.Values(o.Operations), func(a, b Operation) int {
+		return cmp.Compare(a.Position, b.Position)
+	})
 }
 
 func (op *Operation) validate() error {
 	handler := op.Handler != nil && *op.Handler != ""
 	takes := map[string][]string{
 		"":               nil,
-		OperationCommand: {"argv", "script", "as", "limit", "expires", "host"}, OperationCheck: {"argv", "script", "as", "limit", "expires", "host"},
-		OperationPatch: {"security", "reboot", "restart", "for"}, OperationReboot: {"for"},
+		OperationCommand: {"argv", "script", "as", "limit", "expires", "host"},
+		OperationCheck:   {"argv", "script", "as", "limit", "expires", "host"},
+		OperationPatch:   {"security", "reboot", "restart", "for"},
+		OperationReboot:  {"for"},
 	}
 	fields, known := takes[op.Action]
 	if !known {
@@ -151,7 +157,8 @@ func (op *Operation) validate() error {
 	case !handler && op.ServiceAction.Action == "":
 		return Errorf(Invalid, "serviceAction has no action: give one, such as STOP")
 	case !handler && !slices.Contains(services, strings.ToUpper(op.ServiceAction.Action)):
-		return Errorf(Invalid, "the action of serviceAction is %.40q: give one of %s", op.ServiceAction.Action, strings.Join(services, ", "))
+		return Errorf(Invalid, "the action of serviceAction is %.40q: give one of %s",
+			op.ServiceAction.Action, strings.Join(services, ", "))
 	}
 	return nil
 }
@@ -161,7 +168,8 @@ func (a *OperationAction) validateLiterals() error {
 	if strings.Contains(a.Script+a.Host, "${_host.") {
 		return Errorf(Invalid, "${_host...} is only replaced in argv: pass the value to a script as an argument")
 	}
-	if env, host, _ := strings.Cut(a.Host, "/"); a.Host != "" && (CheckName("environment", env) != nil || CheckName("host", host) != nil) {
+	if env, host, _ := strings.Cut(a.Host, "/"); a.Host != "" &&
+		(CheckName("environment", env) != nil || CheckName("host", host) != nil) {
 		return Errorf(Invalid, "host is %.80q: write it as ENVIRONMENT/HOST", a.Host)
 	}
 	return nil
@@ -172,9 +180,9 @@ func (a *OperationAction) Executes() bool {
 	return a.Action == OperationCommand || a.Action == OperationCheck
 }
 
-// Interpolate replaces ${_host.name}, ${_host.environment} and ${_host.labels.KEY} in arguments. value gets the part after "_host.". It
-// refuses a value that a shell or a program could take for more than a word, since those who name a host may lack the right to run
-// commands on another. Error: Invalid.
+// Interpolate replaces ${_host.name}, ${_host.environment} and ${_host.labels.KEY} in arguments. value gets the part
+// after "_host.". It refuses a value that a shell or a program could take for more than a word, since those who name a
+// host may lack the right to run commands on another. Error: Invalid.
 func Interpolate(argv []string, value func(name string) (string, bool)) (out []string, err error) {
 	if !slices.ContainsFunc(argv, func(arg string) bool { return strings.Contains(arg, "${_host") }) {
 		return argv, nil
@@ -184,15 +192,18 @@ func Interpolate(argv []string, value func(name string) (string, bool)) (out []s
 	for _, arg := range argv {
 		out = append(out, placeholder.ReplaceAllStringFunc(arg, func(found string) string {
 			name, closed := strings.CutSuffix(strings.TrimPrefix(found, "${_host."), "}")
-			if key, isLabel := strings.CutPrefix(name, "labels."); !closed || (name != "name" && name != "environment" && (!isLabel || key == "")) {
-				err = Errorf(Invalid, "%.60s is unknown: use ${_host.name}, ${_host.environment} or ${_host.labels.KEY}; facts are not trusted", found)
+			if key, isLabel := strings.CutPrefix(name, "labels."); !closed ||
+				(name != "name" && name != "environment" && (!isLabel || key == "")) {
+				err = Errorf(Invalid,
+					"%.60s is unknown: use ${_host.name}, ${_host.environment} or ${_host.labels.KEY}; facts are not trusted", found)
 				return ""
 			}
 			text, ok := value(name)
 			if !ok {
 				err = Errorf(Invalid, "%.100s has no value: give the host that label", found)
 			} else if !word.MatchString(text) {
-				err = Errorf(Invalid, "%.100s is %.80q: a value in a command begins with a letter or digit, and has only those and _.:@+/-", found, text)
+				err = Errorf(Invalid,
+					"%.100s is %.80q: a value in a command begins with a letter or digit, and has only those and _.:@+/-", found, text)
 			}
 			return text
 		}))
@@ -218,7 +229,13 @@ type OperationRow struct {
 
 // Document returns the operation at a position. application is the name for AppID.
 func (op OperationRow) Document(position int, application string) Operation {
-	return Operation{Position: position, Application: application, Handler: op.Handler, ServiceAction: op.ServiceAction, OperationAction: op.OperationAction}
+	return Operation{
+		Position:        position,
+		Application:     application,
+		Handler:         op.Handler,
+		ServiceAction:   op.ServiceAction,
+		OperationAction: op.OperationAction,
+	}
 }
 
 // OrchestrationRow is the row of an orchestration. It refers to applications and host groups by id.
@@ -236,7 +253,8 @@ type OrchestrationRow struct {
 // Table names the table of orchestrations.
 func (*OrchestrationRow) Table() string { return "orchestration" }
 
-// Ranges returns those of every object, and the orchestrations that name each of its applications and host groups, or have triggers.
+// Ranges returns those of every object, and the orchestrations that name each of its applications and host groups, or
+// have triggers.
 func (o *OrchestrationRow) Ranges() []string {
 	r := o.Object.Ranges()
 	for _, op := range o.Operations {

@@ -45,9 +45,11 @@ func TestOrchestrationNamesEachMistake(t *testing.T) {
 func TestInterpolateLeavesOtherVariablesAndRefusesValuesThatAreNoWords(t *testing.T) {
 	t.Parallel()
 	with := func(value string) ([]string, error) {
-		return model.Interpolate([]string{"sh", "-c", "echo ${HOME} ${_host.name}:${_host.labels.port}"}, func(string) (string, bool) { return value, true })
+		return model.Interpolate([]string{"sh", "-c", "echo ${HOME} ${_host.name}:${_host.labels.port}"},
+			func(string) (string, bool) { return value, true })
 	}
-	if got, err := with("web-1.a"); err != nil || !slices.Equal(got, []string{"sh", "-c", "echo ${HOME} web-1.a:web-1.a"}) {
+	if got, err := with("web-1.a"); err != nil ||
+		!slices.Equal(got, []string{"sh", "-c", "echo ${HOME} web-1.a:web-1.a"}) {
 		t.Errorf("%q, %v", got, err)
 	}
 	for _, value := range []string{"", "a b", "a;reboot", "$(id)", "--all", "a\n", "'", "${_host.name}"} {
@@ -57,7 +59,8 @@ func TestInterpolateLeavesOtherVariablesAndRefusesValuesThatAreNoWords(t *testin
 	}
 }
 
-// Whatever a host is called, a command that was valid gets no further arguments, and no characters that a shell would interpret.
+// Whatever a host is called, a command that was valid gets no further arguments, and no characters that a shell would
+// interpret.
 func FuzzInterpolate(f *testing.F) {
 	f.Add("drain ${_host.name} ${_host.labels.a}", "web1")
 	f.Add("${_host", "a;b")

@@ -5,7 +5,8 @@ import (
 	"time"
 )
 
-// OrchestrationRun is what the rollout of an orchestration keeps of it. Later edits of the orchestration do not change it.
+// OrchestrationRun is what the rollout of an orchestration keeps of it. Later edits of the orchestration do not change
+// it.
 type OrchestrationRun struct {
 	ID         string         `json:"id"` // of the orchestration
 	Name       string         `json:"name"`
@@ -67,7 +68,8 @@ type OperationResult struct {
 	Changes []int        `json:"changes,omitempty"` // numbers
 }
 
-// RunStatus is the state of a run in the words of ComodIT. Its client waits while it is RUNNING, and then fails only for ERROR.
+// RunStatus is the state of a run in the words of ComodIT. Its client waits while it is RUNNING, and then fails only
+// for ERROR.
 type RunStatus string
 
 // The statuses of runs and of their parts.

@@ -133,7 +133,8 @@ func (e *EnvironmentRow) BeingDeleted() bool { return e.Deleting != nil }
 // Table names the table of environments.
 func (*EnvironmentRow) Table() string { return "environment" }
 
-// Ranges returns those of every object, and the environments with gates; for an environment that is being deleted only those of deletions.
+// Ranges returns those of every object, and the environments with gates; for an environment that is being deleted only
+// those of deletions.
 func (e *EnvironmentRow) Ranges() []string {
 	if e.Deleting != nil {
 		return []string{AllDeleting, DeletingIn(e.OrgID)}

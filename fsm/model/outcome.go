@@ -59,7 +59,8 @@ func (c *Change) StoreResults() {
 		}
 		if n := len(c.Results); n > 0 {
 			last := &c.Results[n-1]
-			if next := last.From + max(last.Count, 1); next == i && last.Error == r.Error && last.Output == r.Output && last.Resolved == r.Resolved && last.Reported == r.Reported {
+			if next := last.From + max(last.Count, 1); next == i && last.Error == r.Error && last.Output == r.Output &&
+				last.Resolved == r.Resolved && last.Reported == r.Reported {
 				last.Count = i - last.From + 1
 				continue
 			}

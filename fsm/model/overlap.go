@@ -52,9 +52,15 @@ func (a *Application) Footprint() *Footprint {
 
 func (f *Footprint) add(e *Entry) {
 	given := e.attributes()
-	text := func(name string) string { s, _ := given[name].(string); return s }
+	text := func(name string) string {
+		s, _ := given[name].(string)
+		return s
+	}
 	list := func(name string) (items []string, known bool) {
-		collection.MapTexts(given[name], func(item string) any { items = append(items, item); return item })
+		collection.MapTexts(given[name], func(item string) any {
+			items = append(items, item)
+			return item
+		})
 		return items, e.Verbatim || !slices.ContainsFunc(items, collection.IsTemplate)
 	}
 	present := text("ensure") != "absent"
@@ -91,11 +97,13 @@ func (f *Footprint) add(e *Entry) {
 }
 
 func describeSharedName(name, first, second string) string {
-	return fmt.Sprintf("the hosts entries %s and %s both describe the name %s, so each would undo the other: keep it in one", first, second, name)
+	return fmt.Sprintf(
+		"the hosts entries %s and %s both describe the name %s, so each would undo the other: keep it in one",
+		first, second, name)
 }
 
-// Overlap describes two resources with different ids that would undo each other, or returns "". One is of f, and the other of other, which
-// may be f too. Call it in both directions for two applications.
+// Overlap describes two resources with different ids that would undo each other, or returns "". One is of f, and the
+// other of other, which may be f too. Call it in both directions for two applications.
 func (f *Footprint) Overlap(other *Footprint) string {
 	if f == other && f.twice != "" {
 		return f.twice
@@ -120,12 +128,14 @@ func (f *Footprint) Overlap(other *Footprint) string {
 			switch {
 			case !inside || w.path == h.source:
 			case h.entry.Collection == "git" && w.edits && !strings.HasPrefix(member, ".git/"):
-				return fmt.Sprintf(`%s edits %.200s in the checkout of %s, so each would undo the other: change it in the repository, `+
-					`or state "create": true if git does not track it`, w.label, w.path, h.entry.Label())
+				return fmt.Sprintf(
+					`%s edits %.200s in the checkout of %s, so each would undo the other: change it in the repository, `+
+						`or state "create": true if git does not track it`, w.label, w.path, h.entry.Label())
 			case h.entry.Collection == "git":
 			case !collection.Excludes(h.exclude, member):
-				return fmt.Sprintf("%s writes %.200s, which may be a member of %s, so each would undo the other: add %.200q to its exclude, "+
-					"and describe the whole file if the archive has it", w.label, w.path, h.entry.Label(), member)
+				return fmt.Sprintf(
+					"%s writes %.200s, which may be a member of %s, so each would undo the other: add %.200q to its exclude, "+
+						"and describe the whole file if the archive has it", w.label, w.path, h.entry.Label(), member)
 			default:
 				left -= len(h.exclude)
 			}

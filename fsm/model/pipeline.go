@@ -36,7 +36,8 @@ type Step struct {
 	Hostgroups    []OrderedHostgroup `json:"orderedHostGroups,omitempty"`     // in place of the hosts of the orchestration
 }
 
-// maxPipelineSteps limits the stages of a pipeline, and their steps in all. A run creates a rollout for each step at once.
+// maxPipelineSteps limits the stages of a pipeline, and their steps in all. A run creates a rollout for each step at
+// once.
 const maxPipelineSteps = 50
 
 // Validate returns Invalid with one message per mistake. It does not check the objects that the pipeline names.
@@ -106,7 +107,8 @@ func (p *PipelineRow) Sort() {
 // Table names the table of pipelines.
 func (*PipelineRow) Table() string { return "pipeline" }
 
-// Ranges returns those of every object, and the pipelines that name each of its orchestrations, webhooks and host groups.
+// Ranges returns those of every object, and the pipelines that name each of its orchestrations, webhooks and host
+// groups.
 func (p *PipelineRow) Ranges() []string {
 	var named []string
 	for _, stage := range p.Stages {
@@ -159,7 +161,8 @@ func (*PipelineRunRow) Table() string { return "pipelinerun" }
 // Key returns a key like that of a rollout.
 func (p *PipelineRunRow) Key() string { return RolloutKey(p.OrgID, p.ID) }
 
-// Ranges returns the runs of the organization and of the pipeline, and the open ones under the names for active rollouts.
+// Ranges returns the runs of the organization and of the pipeline, and the open ones under the names for active
+// rollouts.
 func (p *PipelineRunRow) Ranges() []string {
 	if p.Outcome == "" {
 		return []string{ObjectsOf(p.OrgID), RunsOf(p.PipelineID), ActiveRollouts, ActiveRolloutsOf(p.OrgID)}

@@ -33,14 +33,16 @@ func (a *Application) appendPlace(out []Resource, place Place) []Resource {
 			out = append(out, f)
 		}
 	}
-	slices.SortStableFunc(absent, func(x, y *Directory) int { return cmp.Compare(y.Path, x.Path) }) // each before its parent
+	// Each before its parent.
+	slices.SortStableFunc(absent, func(x, y *Directory) int { return cmp.Compare(y.Path, x.Path) })
 	for _, d := range absent {
 		out = append(out, d)
 	}
 	return a.appendEntries(out, place)
 }
 
-// knownPlace returns the place of a file or directory. One with an invalid place is listed, too, so that it is validated.
+// knownPlace returns the place of a file or directory. One with an invalid place is listed, too, so that it is
+// validated.
 func knownPlace(stated Place) Place {
 	if stated == "" || !slices.Contains(places(), stated) {
 		return BeforeServices
@@ -58,7 +60,8 @@ func (a *Application) appendGroups(out []Resource, absent bool) []Resource {
 	return out
 }
 
-// removal returns the result of Resource.Apply for an absent resource. Its other fields are ignored, since a template may decide on ensure.
+// removal returns the result of Resource.Apply for an absent resource. Its other fields are ignored, since a template
+// may decide on ensure.
 func removal(what string) (string, map[string]any) {
 	return "Remove " + what, map[string]any{"ensure": Absent}
 }
@@ -73,7 +76,8 @@ func (c *checker) ensure(kind, name, ensure string) {
 // place checks the field of that name of a file or directory.
 func (c *checker) place(kind, name string, place Place) {
 	if place != "" && !slices.Contains(places(), place) {
-		c.fail("%s %q: place is %.40q: use %s, %s, %s or %s", kind, name, place, BeforePackages, BeforeFiles, BeforeServices, AfterServices)
+		c.fail("%s %q: place is %.40q: use %s, %s, %s or %s", kind, name, place, BeforePackages,
+			BeforeFiles, BeforeServices, AfterServices)
 	}
 }
 
@@ -95,11 +99,13 @@ func stateField(v preserver) string {
 	}
 	switch v := v.(type) {
 	case *File:
-		return cmp.Or(stated("ensure", v.Ensure != ""), stated("keepContent", v.KeepContent), stated("validate", len(v.Validator) > 0), stated("place", v.Place != ""))
+		return cmp.Or(stated("ensure", v.Ensure != ""), stated("keepContent", v.KeepContent),
+			stated("validate", len(v.Validator) > 0), stated("place", v.Place != ""))
 	case *Directory:
 		return cmp.Or(stated("ensure", v.Ensure != ""), stated("place", v.Place != ""))
 	case *Package:
-		return cmp.Or(stated("ensure", v.Latest()), stated("recommends", v.Recommends != nil), stated("repository", v.Repository != ""))
+		return cmp.Or(stated("ensure", v.Latest()), stated("recommends", v.Recommends != nil),
+			stated("repository", v.Repository != ""))
 	case *Service:
 		return stated("running", v.Running != nil)
 	case *UserResource:

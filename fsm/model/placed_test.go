@@ -32,8 +32,9 @@ func TestFieldsOfResourcesAreRefusedWithoutFormat2OrEffect(t *testing.T) {
 		`"format": 2, "packages": [{"name": "p", "repository": "a,--nogpgcheck"}]`:     "cannot be the repository",
 		`"format": 2, "packages": [{"name": "p", "ensure": "latest", "version": "1"}]`: "remove one of them",
 
-		`"format": 2, ` + file + `"mode": "600"}], "handlers": [{"on": ["file://f"], "do": [{"action": "update", "resource": "file://f"}]}]`: "update has no effect",
-		command + `}}], "handlers": [{"on": ["_install"], "do": [{"action": "execute", "resource": "resource://commands/c"}]}]`:              "",
+		`"format": 2, ` + file +
+			`"mode": "600"}], "handlers": [{"on": ["file://f"], "do": [{"action": "update", "resource": "file://f"}]}]`: "update has no effect",
+		command + `}}], "handlers": [{"on": ["_install"], "do": [{"action": "execute", "resource": "resource://commands/c"}]}]`: "",
 	} {
 		a, err := Decode[Application]([]byte(`{"name": "a", ` + doc + `}`))
 		if err == nil {

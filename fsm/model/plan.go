@@ -3,7 +3,8 @@ package model
 // Plan is the response to a dry run: what the write would do.
 type Plan struct {
 	DryRun bool `json:"dryRun"` // always true
-	// ID binds the write to this plan, as its parameter plan. It is missing if the request was not tried, or if rendering all hosts took too long.
+	// ID binds the write to this plan, as its parameter plan. It is missing if the request was not tried, or if rendering
+	// all hosts took too long.
 	ID string `json:"id,omitempty"`
 	// Untried says why the request cannot be run dry, "" if it was.
 	Untried string `json:"untried,omitempty"`
@@ -14,7 +15,8 @@ type Plan struct {
 	Hosts []PlanHost `json:"hosts"` // that would get changes
 	// LeftOut is how many of Count are not in Hosts.
 	LeftOut int `json:"leftOut,omitempty"`
-	// Unchecked is, for a site, how many of LeftOut were not checked for steps that are known to fail. Refused has those that failed.
+	// Unchecked is, for a site, how many of LeftOut were not checked for steps that are known to fail. Refused has those
+	// that failed.
 	Unchecked int `json:"unchecked,omitempty"`
 	// NoAccessToAllResources is whether further hosts are hidden from the caller.
 	NoAccessToAllResources bool `json:"noAccessToAllResources"`
@@ -88,8 +90,8 @@ type PlanTask struct {
 	Resource    string `json:"resource"`        // id of the resource in its collection
 	Action      string `json:"action"`          // apply, release, forget, render, or an action: stop, restart, reload, run
 	Error       string `json:"error,omitempty"` // why the step would fail: its file cannot be rendered, or the agent would refuse it
-	// Effect is what happens to a resource that is no longer declared, as the agent predicts: removed, restored, stopped, stays or absent.
-	// For an entry that is applied it is created, changed, removed, unchanged or unknown.
+	// Effect is what happens to a resource that is no longer declared, as the agent predicts: removed, restored, stopped,
+	// stays or absent. For an entry that is applied it is created, changed, removed, unchanged or unknown.
 	Effect string `json:"effect,omitempty"`
 	// Detail says what is restored, what else is removed, or why the resource stays.
 	Detail string `json:"detail,omitempty"`

@@ -63,9 +63,11 @@ func (p *Platform) Validate() error {
 type PlatformRow struct {
 	Templated
 	Document Platform `json:"document"`
-	// Approved marks a platform on the node itself. An administrator of the site has set it up, and nobody else may change it.
+	// Approved marks a platform on the node itself. An administrator of the site has set it up, and nobody else may change
+	// it.
 	Approved bool `json:"approved,omitempty"`
-	// Hypervisor is set on a platform of AgentDriver once an administrator of its host has written to it. Nobody else may change it.
+	// Hypervisor is set on a platform of AgentDriver once an administrator of its host has written to it. Nobody else may
+	// change it.
 	Hypervisor *HypervisorGrant `json:"hypervisor,omitempty"`
 }
 
@@ -103,7 +105,13 @@ func (d *Distribution) UnmarshalJSON(data []byte) error { return decode(data, d)
 func (d Distribution) MarshalJSON() ([]byte, error) {
 	none := []any{}
 	return marshalPreserved(&d, map[string]any{
-		"description": "", "settings": none, "parameters": none, "files": none, "locked": false, "canPull": false, "canPush": false,
+		"description": "",
+		"settings":    none,
+		"parameters":  none,
+		"files":       none,
+		"locked":      false,
+		"canPull":     false,
+		"canPush":     false,
 	})
 }
 

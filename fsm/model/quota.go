@@ -13,7 +13,15 @@ type Quota struct {
 
 // DefaultQuota returns the quota of organizations without their own.
 func DefaultQuota() Quota {
-	return Quota{Hosts: 20_000, Applications: 2_000, Bytes: 8 << 30, ChangesInFlight: 200_000, RequestsPerSecond: 100_000, BytesPerSecond: 1 << 30, MailsPerDay: 500}
+	return Quota{
+		Hosts:             20_000,
+		Applications:      2_000,
+		Bytes:             8 << 30,
+		ChangesInFlight:   200_000,
+		RequestsPerSecond: 100_000,
+		BytesPerSecond:    1 << 30,
+		MailsPerDay:       500,
+	}
 }
 
 // maxQuota bounds each number of a quota.
@@ -25,7 +33,8 @@ func (q Quota) Validate() error {
 		name     string
 		n, least int
 	}{
-		{"hosts", q.Hosts, 0}, {"applications", q.Applications, 0}, {"changesInFlight", q.ChangesInFlight, 0}, {"mailsPerDay", q.MailsPerDay, 0},
+		{"hosts", q.Hosts, 0}, {"applications", q.Applications, 0}, {"changesInFlight", q.ChangesInFlight, 0},
+		{"mailsPerDay", q.MailsPerDay, 0},
 		{"bytes", q.Bytes, 1}, {"requestsPerSecond", q.RequestsPerSecond, 1}, {"bytesPerSecond", q.BytesPerSecond, 1},
 	} {
 		if f.n < f.least || f.n > maxQuota {

@@ -5,8 +5,8 @@ import (
 	"time"
 )
 
-// RequestRow stores a write with an idempotency key, in the commit of the write. The key itself is not stored: only who has it
-// can find the row, decrypt the response, and check whether a request is the same.
+// RequestRow stores a write with an idempotency key, in the commit of the write. The key itself is not stored: only who
+// has it can find the row, decrypt the response, and check whether a request is the same.
 type RequestRow struct {
 	ID      string    `json:"id"`                // derived from the sender and the key
 	Digest  string    `json:"digest"`            // HMAC of the request with the key
@@ -26,7 +26,8 @@ func (*RequestRow) Table() string { return "request" }
 // Key returns the row's id.
 func (r *RequestRow) Key() string { return r.ID }
 
-// Ranges returns the requests of the same hour, which are deleted together, and those of the sender with long responses.
+// Ranges returns the requests of the same hour, which are deleted together, and those of the sender with long
+// responses.
 func (r *RequestRow) Ranges() []string {
 	out := []string{RequestsOf(HourOf(r.Made))}
 	if r.Sender != "" {

@@ -11,8 +11,8 @@ import (
 type Resource interface {
 	// Ref names the resource.
 	Ref() ResourceRef
-	// Apply returns the title of the task that applies the resource, and the wanted attributes. Attributes that depend on the
-	// host, such as the content of a file, are added when the change is planned.
+	// Apply returns the title of the task that applies the resource, and the wanted attributes. Attributes that depend on
+	// the host, such as the content of a file, are added when the change is planned.
 	Apply() (title string, want map[string]any)
 	// Handled returns what the resource itself states about drift and risk.
 	Handled() Handling
@@ -73,8 +73,15 @@ func (u *UserResource) Apply() (string, map[string]any) {
 		return removal("user " + u.Name)
 	}
 	return "Create user " + u.Name, present(map[string]any{
-		"uid": u.UID, "group": u.Login(), "groups": u.Groups, "home": u.Home, "shell": u.Shell, "gecos": u.FullName,
-		"system": u.System, "createHome": u.CreateHome, "passwordHash": u.Password,
+		"uid":          u.UID,
+		"group":        u.Login(),
+		"groups":       u.Groups,
+		"home":         u.Home,
+		"shell":        u.Shell,
+		"gecos":        u.FullName,
+		"system":       u.System,
+		"createHome":   u.CreateHome,
+		"passwordHash": u.Password,
 	})
 }
 
@@ -118,7 +125,11 @@ func (f *File) Apply() (string, map[string]any) {
 		return removal("file " + f.Name)
 	}
 	return "Update file " + f.Name, present(map[string]any{
-		"owner": f.Owner, "group": f.Group, "mode": f.Mode, "keepContent": f.KeepContent, "validate": f.Validator,
+		"owner":       f.Owner,
+		"group":       f.Group,
+		"mode":        f.Mode,
+		"keepContent": f.KeepContent,
+		"validate":    f.Validator,
 	})
 }
 

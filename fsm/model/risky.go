@@ -17,8 +17,8 @@ const (
 	maxRiskyCommand     = 1024 // bytes
 )
 
-// Risky marks a change that the agent undoes unless it reaches the bus again and a check passes. `true` stands for the defaults, and
-// `false` turns an inherited mark off.
+// Risky marks a change that the agent undoes unless it reaches the bus again and a check passes. `true` stands for the
+// defaults, and `false` turns an inherited mark off.
 type Risky struct {
 	Timeout int      `json:"timeout,omitempty"` // seconds for the check and the bus, from 5 to 3600; default 60
 	Check   []string `json:"check,omitempty"`   // program and arguments; repeated until it ends with status 0
@@ -40,10 +40,12 @@ func (r Risky) MarshalJSON() ([]byte, error) {
 // UnmarshalJSON reads a boolean or an object. It refuses unknown fields: a misspelled check would protect nothing.
 func (r *Risky) UnmarshalJSON(data []byte) error {
 	*r = Risky{Off: string(data) == "false"}
-	if r.Off || string(data) == "true" || jsonv2.Unmarshal(data, (*riskyFields)(r), jsonv2.RejectUnknownMembers(true)) == nil {
+	if r.Off || string(data) == "true" ||
+		jsonv2.Unmarshal(data, (*riskyFields)(r), jsonv2.RejectUnknownMembers(true)) == nil {
 		return nil
 	}
-	return Errorf(Invalid, `risky must be true, false, or an object with only timeout (seconds), check and undo (lists): {"timeout": 60, "check": ["sshd", "-t"]}`)
+	return Errorf(Invalid,
+		`risky must be true, false, or an object with only timeout (seconds), check and undo (lists): {"timeout": 60, "check": ["sshd", "-t"]}`)
 }
 
 // risky checks a mark, which may be nil.
@@ -71,8 +73,8 @@ func (c *checker) command(label string, argv []string) {
 // UndoneText is the error of the tasks of an undone change, except for the first, which says why.
 const UndoneText = "undone with the rest of the risky change"
 
-// UndoneSummary returns a line such as "undone: the bus did not answer", or "" unless the change was undone. All who may read the host may
-// see it. The tasks must be loaded.
+// UndoneSummary returns a line such as "undone: the bus did not answer", or "" unless the change was undone. All who
+// may read the host may see it. The tasks must be loaded.
 func (c *Change) UndoneSummary() string {
 	undone := slices.ContainsFunc(c.Tasks, func(t Task) bool { return t.Undone && (t.Successor == "" || t.Risky != nil) })
 	if !undone || slices.ContainsFunc(c.Tasks, func(t Task) bool { return t.Secret && t.Fail != "" }) {

@@ -24,14 +24,15 @@ type Role struct {
 	Settings     []Setting `json:"settings" createonly:"muster setting"` // between those of host groups and of the environment
 }
 
-// Validate returns Invalid for a bad name, label or list of applications, and for a query that is empty or too long. It does not parse
-// the query.
+// Validate returns Invalid for a bad name, label or list of applications, and for a query that is empty or too long. It
+// does not parse the query.
 func (s *Role) Validate() error {
 	if err := CheckName("role", s.Name); err != nil {
 		return err
 	}
 	if strings.TrimSpace(s.Query) == "" || len(s.Query) > maxRoleSelector {
-		return Errorf(Invalid, "q: give a selector of at most %d bytes, like label.tier:web env:prod, or * for all hosts", maxRoleSelector)
+		return Errorf(Invalid, "q: give a selector of at most %d bytes, like label.tier:web env:prod, or * for all hosts",
+			maxRoleSelector)
 	}
 	if len(s.Applications) > maxRoleApplications {
 		return Errorf(Invalid, "applications: give at most %d", maxRoleApplications)
@@ -110,17 +111,42 @@ func MembershipProblemsOf(orgID string) string { return "problem/" + orgID }
 
 func roleType() Type {
 	return Type{
-		Name: "role", Title: "role", Owner: "organization", Path: "roles", Route: "roles", Param: "role", NameField: "name",
-		New: func() any { return &Role{} }, Settings: true,
+		Name:      "role",
+		Title:     "role",
+		Owner:     "organization",
+		Path:      "roles",
+		Route:     "roles",
+		Param:     "role",
+		NameField: "name",
+		New:       func() any { return &Role{} },
+		Settings:  true,
 		Command: Command{
-			Noun: "role", Argument: "ROLE", Summary: "Roles: applications, settings and labels for all hosts that match, now and later",
+			Noun:     "role",
+			Argument: "ROLE",
+			Summary:  "Roles: applications, settings and labels for all hosts that match, now and later",
 			Example: "  muster host role create web -q label.role:web --install nginx\n  muster setting set port 8080 --role web\n" +
 				"  muster host list role:web\n  muster host role create debian -q fact.os:debian --label family=deb",
-			Columns: []Column{{"NAME", "name"}, {"APPLICATIONS", "applications"}, {"LABELS", "labels"}, {"DESCRIPTION", "description"}, {"QUERY", "q"}},
+			Columns: []Column{
+				{"NAME", "name"},
+				{"APPLICATIONS", "applications"},
+				{"LABELS", "labels"},
+				{"DESCRIPTION", "description"},
+				{"QUERY", "q"},
+			},
 			Flags: []Flag{
 				descriptionFlag(), {Name: "query", Short: "q", Field: "q", Help: "which hosts: see muster help selectors"},
-				{Name: "install", Field: "applications", Help: "application that the matching hosts get; may be repeated, and replaces the former ones", List: true},
-				{Name: "label", Field: "labels", Help: "KEY=VALUE that the matching hosts get; may be repeated, and replaces the former labels", List: true},
+				{
+					Name:  "install",
+					Field: "applications",
+					Help:  "application that the matching hosts get; may be repeated, and replaces the former ones",
+					List:  true,
+				},
+				{
+					Name:  "label",
+					Field: "labels",
+					Help:  "KEY=VALUE that the matching hosts get; may be repeated, and replaces the former labels",
+					List:  true,
+				},
 			},
 			Waits: true,
 		},

@@ -90,8 +90,8 @@ func (r *RolloutRow) InWaves() bool { return r.Waves != Waves{} }
 // WavesIn returns the waves for the hosts of an environment.
 func (r *RolloutRow) WavesIn(envID string) Waves { return cmp.Or(r.Environments[envID], r.Waves) }
 
-// HaltIn returns Halt as it counts in an epoch. A restore pauses all rollouts, since they may have been canceled or reverted after the
-// snapshot.
+// HaltIn returns Halt as it counts in an epoch. A restore pauses all rollouts, since they may have been canceled or
+// reverted after the snapshot.
 func (r *RolloutRow) HaltIn(epoch uint64) RolloutState {
 	if r.Epoch < epoch && r.Halt != RolloutCanceled {
 		return RolloutPaused
@@ -153,7 +153,9 @@ func (e *Edit) Overlaps(other *Edit) bool {
 	if e == nil || other == nil || e.AppID != other.AppID || e.Owner != other.Owner || e.ContextID != other.ContextID {
 		return false
 	}
-	return e.AppID != "" || e.ContextID != "" || slices.ContainsFunc(e.Keys, func(key string) bool { return slices.Contains(other.Keys, key) })
+	return e.AppID != "" || e.ContextID != "" || slices.ContainsFunc(e.Keys, func(key string) bool {
+		return slices.Contains(other.Keys, key)
+	})
 }
 
 // RolloutHostRow is a host in a rollout. It outlives the host and its changes.
@@ -192,7 +194,8 @@ func (*RolloutHostRow) Table() string { return "rollouthost" }
 // Key returns RolloutHostKey.
 func (h *RolloutHostRow) Key() string { return RolloutHostKey(h.Rollout, h.HostID) }
 
-// Ranges returns the hosts of the rollout, those of the organization that have not ended, and the running ones of the environment.
+// Ranges returns the hosts of the rollout, those of the organization that have not ended, and the running ones of the
+// environment.
 func (h *RolloutHostRow) Ranges() []string {
 	if h.State == RolloutRunning {
 		return []string{ObjectsOf(h.Rollout), OpenRolloutHostsOf(h.OrgID), RunningIn(h.EnvID)}

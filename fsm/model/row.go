@@ -28,7 +28,8 @@ func (o *Object) Ranges() []string {
 // Parent returns the organization. Rows with another owner override it.
 func (o *Object) Parent() (table, key string) { return "organization", o.OwnerID }
 
-// ObjectsOf returns the range of an owner's rows in a table. Rows that are deleted with their owner are in it, or have the owner's key.
+// ObjectsOf returns the range of an owner's rows in a table. Rows that are deleted with their owner are in it, or have
+// the owner's key.
 func ObjectsOf(ownerID string) string { return "owner/" + ownerID }
 
 // ObjectNamed returns the unique range of the name of an owner's object in a table.

@@ -39,7 +39,11 @@ func rows(org, env, host, id, name string) []row {
 		&model.DistributionContextRow{Attachment: model.Attachment{ID: id, OrgID: org, HostID: host, OfID: "D" + id}},
 		&model.FileLinkRow{Digest: "L" + id, OrgID: org, HostID: host, Owner: owner, File: name},
 		&model.HostgroupRow{Object: object(id, org), Hosts: []string{host}},
-		&model.OrchestrationRow{Object: object(id, org), Hostgroups: []string{"G" + id}, Operations: []model.OperationRow{{AppID: "A" + id}}},
+		&model.OrchestrationRow{
+			Object:     object(id, org),
+			Hostgroups: []string{"G" + id},
+			Operations: []model.OperationRow{{AppID: "A" + id}},
+		},
 		&model.WebhookRow{Object: object(id, org)},
 		&model.NotificationRow{Object: object(id, org)},
 		&model.RpmModuleRow{Object: object(id, "A"+id)},
@@ -179,7 +183,8 @@ func TestRangesKeepTenantsApart(t *testing.T) {
 		}
 		for _, r := range a[i].Ranges() {
 			switch a[i].(type) {
-			case *model.OrganizationRow, *model.UserRow, *model.LastUseRow, *model.RegistrationRow: // their names are the cluster's
+			case *model.OrganizationRow, *model.UserRow, *model.LastUseRow, *model.RegistrationRow:
+				// Their names are the cluster's.
 				continue
 			}
 			if slices.Contains(b[i].Ranges(), r) && !slices.Contains(whole, r) {
@@ -255,7 +260,9 @@ func TestInstanceProperties(t *testing.T) {
 
 func TestResourceTypes(t *testing.T) {
 	seen := map[string]bool{}
-	for _, word := range []string{model.TypeServices, model.TypeFiles, model.TypePackages, model.TypeUsers, model.TypeGroups, model.TypeRepositories} {
+	for _, word := range []string{
+		model.TypeServices, model.TypeFiles, model.TypePackages, model.TypeUsers, model.TypeGroups, model.TypeRepositories,
+	} {
 		name := model.ResourceType(word)
 		if seen[name] || !strings.HasSuffix(name, "Resource") || strings.HasPrefix(name, word+"R") {
 			t.Errorf("%s is shown as %s", word, name)

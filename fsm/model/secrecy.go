@@ -23,7 +23,8 @@ type Secrecy struct {
 
 // ParseSecrecy returns the parts of a value that a JSON schema marks with "secret" or "password".
 func ParseSecrecy(schema json.RawMessage) *Secrecy {
-	if !bytes.Contains(schema, []byte(`secret`)) && !bytes.Contains(schema, []byte(`password`)) && !bytes.Contains(schema, []byte(`\u`)) {
+	if !bytes.Contains(schema, []byte(`secret`)) && !bytes.Contains(schema, []byte(`password`)) &&
+		!bytes.Contains(schema, []byte(`\u`)) {
 		return nil
 	}
 	var doc any
@@ -91,7 +92,8 @@ func (s *Secrecy) marks() bool {
 	if s == nil {
 		return false
 	}
-	return s.all || s.rest != nil || s.items != nil || slices.ContainsFunc(slices.Collect(maps.Values(s.fields)), func(f *Secrecy) bool { return f != nil })
+	return s.all || s.rest != nil || s.items != nil ||
+		slices.ContainsFunc(slices.Collect(maps.Values(s.fields)), func(f *Secrecy) bool { return f != nil })
 }
 
 // Whole reports whether the whole value is secret.
@@ -151,7 +153,8 @@ func (s *Secrecy) Covers(o *Secrecy) bool {
 	return s.rest.Covers(o.rest) && s.items.Covers(o.items)
 }
 
-// Mask returns a value with a mask in place of its secret parts. A value of another type than the schema describes is secret as a whole.
+// Mask returns a value with a mask in place of its secret parts. A value of another type than the schema describes is
+// secret as a whole.
 func (s *Secrecy) Mask(value json.RawMessage) json.RawMessage {
 	value = bytes.TrimSpace(value)
 	if s == nil || len(value) == 0 || string(value) == "null" {
@@ -172,8 +175,9 @@ func (s *Secrecy) Mask(value json.RawMessage) json.RawMessage {
 	return json.RawMessage(mask)
 }
 
-// Unmask puts back the secrets of old where value has a mask, and reports whether there was one. An element of a list gets those of the old
-// element that is otherwise equal, or else of the one at its place. Error: Invalid, if there is no old value for a mask.
+// Unmask puts back the secrets of old where value has a mask, and reports whether there was one. An element of a list
+// gets those of the old element that is otherwise equal, or else of the one at its place. Error: Invalid, if there is
+// no old value for a mask.
 func (s *Secrecy) Unmask(value, old json.RawMessage) (json.RawMessage, bool, error) {
 	value = bytes.TrimSpace(value)
 	if s == nil || !bytes.Contains(value, []byte(mask)) {
@@ -208,12 +212,16 @@ func (s *Secrecy) Unmask(value, old json.RawMessage) (json.RawMessage, bool, err
 	return s.unmaskList(value, list, old)
 }
 
-func (s *Secrecy) unmaskList(value json.RawMessage, list []json.RawMessage, old json.RawMessage) (json.RawMessage, bool, error) {
+func (s *Secrecy) unmaskList(
+	value json.RawMessage, list []json.RawMessage, old json.RawMessage,
+) (json.RawMessage, bool, error) {
 	had, _ := listIn(old)
 	used := make([]bool, len(had))
 	from := make([]int, len(list))
 	for i, v := range list { // elements that were not edited
-		from[i] = slices.IndexFunc(had, func(o json.RawMessage) bool { return bytes.Equal(s.item().Mask(o), s.item().Mask(v)) })
+		from[i] = slices.IndexFunc(had, func(o json.RawMessage) bool {
+			return bytes.Equal(s.item().Mask(o), s.item().Mask(v))
+		})
 		if from[i] >= 0 {
 			if i < len(had) && bytes.Equal(s.item().Mask(had[i]), s.item().Mask(v)) {
 				from[i] = i // several may be equal but for their secrets

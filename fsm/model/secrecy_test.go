@@ -14,16 +14,21 @@ func TestSecrecyFollowsTheSchema(t *testing.T) {
 		{`{"type": "string"}`, `"x"`, `"x"`},
 		{`{"secret": true}`, `{"a": 1}`, `"********"`},
 		{`{"password": true}`, `"x"`, `"********"`},
-		{`{"properties": {"password": {"type": "string"}, "secret": {"type": "boolean"}}}`, `{"password": "x"}`, `{"password": "x"}`},
+		{`{"properties": {"password": {"type": "string"}, "secret": {"type": "boolean"}}}`,
+			`{"password": "x"}`, `{"password": "x"}`},
 		{`{"properties": {"a": {"secret": true}}}`, `{"a": "x", "b": "y"}`, `{"a": "********", "b": "y"}`},
 		{`{"properties": {"a": {"\u0073ecret": true}}}`, `{"a": "x"}`, `{"a": "********"}`},
-		{`{"properties": {"a": {"properties": {"b": {"secret": true}}}}}`, `{"a": {"b": [1, 2], "c": null}}`, `{"a": {"b": "********", "c": null}}`},
+		{`{"properties": {"a": {"properties": {"b": {"secret": true}}}}}`, `{"a": {"b": [1, 2], "c": null}}`,
+			`{"a": {"b": "********", "c": null}}`},
 		{`{"properties": {"a": {"secret": true}}}`, `"a=x"`, `"********"`}, // not what the schema describes
 		{`{"items": {"properties": {"a": {"secret": true}}}}`, `[{"a": 1}, {"b": 1}]`, `[{"a": "********"}, {"b": 1}]`},
 		{`{"prefixItems": [{}, {"secret": true}]}`, `["x", "y"]`, `["********", "********"]`},
-		{`{"properties": {"a": {}}, "additionalProperties": {"secret": true}}`, `{"a": "x", "b": "y"}`, `{"a": "x", "b": "********"}`},
-		{`{"properties": {"a": {}}, "patternProperties": {"^a": {"secret": true}}}`, `{"a": "x", "ab": "y"}`, `{"a": "********", "ab": "********"}`},
-		{`{"anyOf": [{"type": "null"}, {"properties": {"a": {"secret": true}}}], "properties": {"b": {"secret": true}}}`, `{"a": "x", "b": "y", "c": "z"}`, `{"a": "********", "b": "********", "c": "z"}`},
+		{`{"properties": {"a": {}}, "additionalProperties": {"secret": true}}`,
+			`{"a": "x", "b": "y"}`, `{"a": "x", "b": "********"}`},
+		{`{"properties": {"a": {}}, "patternProperties": {"^a": {"secret": true}}}`,
+			`{"a": "x", "ab": "y"}`, `{"a": "********", "ab": "********"}`},
+		{`{"anyOf": [{"type": "null"}, {"properties": {"a": {"secret": true}}}], "properties": {"b": {"secret": true}}}`,
+			`{"a": "x", "b": "y", "c": "z"}`, `{"a": "********", "b": "********", "c": "z"}`},
 		{`{"contentSchema": {"properties": {"a": {"secret": true}}}}`, `"{\"a\": \"x\"}"`, `"********"`}, // JSON in a string
 		{`{"secret": true}`, `null`, `null`},
 	} {
@@ -48,8 +53,10 @@ func sameJSON(t *testing.T, a, b json.RawMessage) bool {
 
 // A masked value has no secret, and sent back it is the value again.
 func FuzzSecrecy(f *testing.F) {
-	f.Add(`{"items": {"properties": {"pin": {"secret": true}}}}`, `[{"name": "a", "pin": "1"}, {"name": "a", "pin": "2"}, {"name": "b"}]`)
-	f.Add(`{"properties": {"a": {"additionalProperties": {"password": true}}}, "allOf": [{"items": [{"secret": true}]}]}`, `{"a": {"x": [1, "two", null]}, "b": {}}`)
+	f.Add(`{"items": {"properties": {"pin": {"secret": true}}}}`,
+		`[{"name": "a", "pin": "1"}, {"name": "a", "pin": "2"}, {"name": "b"}]`)
+	f.Add(`{"properties": {"a": {"additionalProperties": {"password": true}}}, "allOf": [{"items": [{"secret": true}]}]}`,
+		`{"a": {"x": [1, "two", null]}, "b": {}}`)
 	f.Fuzz(func(t *testing.T, schema, value string) {
 		if !json.Valid([]byte(value)) {
 			return

@@ -93,10 +93,13 @@ const (
 	LinkDistribution = "distribution"
 )
 
-// ParseLink parses the path of a setting, such as organizations/o/environments/e/settings/k (contract section 3.2). Errors are Invalid.
+// ParseLink parses the path of a setting, such as organizations/o/environments/e/settings/k (contract section 3.2).
+// Errors are Invalid.
 func ParseLink(link string) (LinkTarget, error) {
-	bad := Errorf(Invalid, "link %q is not the path of a setting: write organizations/ORG[/environments/ENV[/hosts/HOST[/applications/APP]]]/settings/KEY, "+
-		"or name platforms/P, distributions/D or hostgroups/G of the organization, or platform or distribution of the host", link)
+	bad := Errorf(Invalid, "link %q is not the path of a setting: "+
+		"write organizations/ORG[/environments/ENV[/hosts/HOST[/applications/APP]]]/settings/KEY, "+
+		"or name platforms/P, distributions/D or hostgroups/G of the organization, or platform or distribution of the host",
+		link)
 	parts := strings.Split(link, "/")
 	var t LinkTarget
 	take := func(word string, into *string) {
@@ -134,8 +137,14 @@ func ParseLink(link string) (LinkTarget, error) {
 // String returns the path for ParseLink.
 func (t LinkTarget) String() string {
 	s := "organizations/" + t.Organization
-	for _, p := range [][2]string{{"platforms", t.Platform}, {"distributions", t.Distribution}, {"hostgroups", t.Hostgroup},
-		{"environments", t.Environment}, {"hosts", t.Host}, {"applications", t.Application}} {
+	for _, p := range [][2]string{
+		{"platforms", t.Platform},
+		{"distributions", t.Distribution},
+		{"hostgroups", t.Hostgroup},
+		{"environments", t.Environment},
+		{"hosts", t.Host},
+		{"applications", t.Application},
+	} {
 		if p[1] != "" {
 			s += "/" + p[0] + "/" + p[1]
 		}
@@ -216,7 +225,8 @@ type SettingRow struct {
 	Link     string          `json:"link,omitempty"`
 	Property string          `json:"property,omitempty"`
 	Schema   json.RawMessage `json:"schema,omitempty"`
-	// Approved marks an address or path that an administrator of the site has written, and that may therefore lead to the node itself.
+	// Approved marks an address or path that an administrator of the site has written, and that may therefore lead to the
+	// node itself.
 	Approved bool `json:"approved,omitempty"`
 
 	// See Setting. Value is always the result, so planning reads none of these.
@@ -232,7 +242,8 @@ func (*SettingRow) Table() string { return "setting" }
 // Key is made of the owner's id and the setting's key.
 func (s *SettingRow) Key() string { return SettingKey(s.Owner.ID, s.Name) }
 
-// Ranges returns the settings of the owner; for links, properties and lists of hosts also those of the organization, since their values depend on others.
+// Ranges returns the settings of the owner; for links, properties and lists of hosts also those of the organization,
+// since their values depend on others.
 func (s *SettingRow) Ranges() []string {
 	r := []string{SettingsOf(s.Owner.ID)}
 	if s.Hosts != "" {

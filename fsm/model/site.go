@@ -2,14 +2,16 @@ package model
 
 import "encoding/json"
 
-// SiteWrites are the writes that apply a site folder. They are one transaction, with one rollout and one change for each host.
+// SiteWrites are the writes that apply a site folder. They are one transaction, with one rollout and one change for
+// each host.
 type SiteWrites struct {
 	Site   string      `json:"site"`             // name of the site, which records what the writes create
 	Writes []SiteWrite `json:"writes"`           // in order
 	Forget []string    `json:"forget,omitempty"` // ids that the site has recorded and whose objects no longer exist
 }
 
-// SiteWrite is a request that creates, updates or deletes an object of the organization, a setting, a parameter or a file.
+// SiteWrite is a request that creates, updates or deletes an object of the organization, a setting, a parameter or a
+// file.
 type SiteWrite struct {
 	Title   string          `json:"title,omitempty"`   // begins its errors
 	Method  string          `json:"method"`            // POST, PUT or DELETE

@@ -85,7 +85,8 @@ func StoredRequestKey(orgID, id string) string { return orgID + "/" + id }
 // OpenRequests is the range of all stored requests that may still run.
 const OpenRequests = "open"
 
-// StoredRequest is the document of a write that waits for approval or for its time. Until it is done, the write has changed nothing.
+// StoredRequest is the document of a write that waits for approval or for its time. Until it is done, the write has
+// changed nothing.
 type StoredRequest struct {
 	ID           string       `json:"id"`
 	Description  string       `json:"description"`

@@ -22,7 +22,10 @@ const (
 
 // HostStatuses returns all statuses, the most urgent first.
 func HostStatuses() []HostStatus {
-	return []HostStatus{StatusFailed, StatusDrifted, StatusUpdating, StatusOffline, StatusNotApplied, StatusInSync, StatusNoAgent, StatusNotProvisioned}
+	return []HostStatus{
+		StatusFailed, StatusDrifted, StatusUpdating, StatusOffline, StatusNotApplied,
+		StatusInSync, StatusNoAgent, StatusNotProvisioned,
+	}
 }
 
 // StatusCounts are numbers of hosts by status.

@@ -45,7 +45,8 @@ func SecretSchema(schema json.RawMessage) json.RawMessage {
 	return ToJSON(fields)
 }
 
-// SettingSchema returns the schema for the settings of a parameter. With generate they are secret, also those that people write.
+// SettingSchema returns the schema for the settings of a parameter. With generate they are secret, also those that
+// people write.
 func (p *Parameter) SettingSchema() json.RawMessage {
 	if p.Generate == 0 {
 		return p.Schema
@@ -55,7 +56,8 @@ func (p *Parameter) SettingSchema() json.RawMessage {
 
 func checkGenerate(kind, name string, n int) error {
 	if n != 0 && (n < minGenerated || n > maxGenerated) {
-		return Errorf(Invalid, "%s %q: generate is %d: give a length from %d to %d", kind, name, n, minGenerated, maxGenerated)
+		return Errorf(Invalid, "%s %q: generate is %d: give a length from %d to %d",
+			kind, name, n, minGenerated, maxGenerated)
 	}
 	return nil
 }
@@ -75,7 +77,8 @@ func (s *Setting) validateSource() error {
 		name string
 		set  bool
 	}{
-		{"hosts", s.Hosts != ""}, {"sealed", s.Sealed != ""}, {"generate", s.Generate != 0}, {"link", s.Link != ""}, {"property", s.Property != ""},
+		{"hosts", s.Hosts != ""}, {"sealed", s.Sealed != ""}, {"generate", s.Generate != 0},
+		{"link", s.Link != ""}, {"property", s.Property != ""},
 		{"value", s.Generate != 0 && len(s.Value) > 0},
 	} {
 		if source.set {
@@ -88,7 +91,8 @@ func (s *Setting) validateSource() error {
 	case s.Sealed != "" && !looksSealed(s.Sealed):
 		return Errorf(Invalid, "setting %q: this is no sealed value: write what muster setting seal prints", s.Key)
 	case len(s.Hosts) > maxRoleSelector || (s.Hosts != "" && strings.TrimSpace(s.Hosts) == ""):
-		return Errorf(Invalid, "setting %q: hosts: give a selector of at most %d bytes, like role:web env:Prod", s.Key, maxRoleSelector)
+		return Errorf(Invalid, "setting %q: hosts: give a selector of at most %d bytes, like role:web env:Prod",
+			s.Key, maxRoleSelector)
 	}
 	return checkGenerate("setting", s.Key, s.Generate)
 }

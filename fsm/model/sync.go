@@ -48,9 +48,11 @@ type AppliedRow struct {
 	Catalogs []Catalog `json:"catalogs,omitempty"`
 	// Compare says that the catalogs are to be compared with the description once the host has no open change.
 	Compare bool `json:"compare,omitempty"`
-	// Secrets is the digest of a JSON list of the secret values that the host had, so that they stay masked after they change.
+	// Secrets is the digest of a JSON list of the secret values that the host had, so that they stay masked after they
+	// change.
 	Secrets string `json:"secrets,omitempty"`
-	// Expansions has the digests of the last expansions of applications that cannot be expanded any more, by the id of their context.
+	// Expansions has the digests of the last expansions of applications that cannot be expanded any more, by the id of
+	// their context.
 	Expansions map[string]string `json:"expansions,omitempty"`
 	// Withdrawn has the edits that are in the description, although their rollouts were canceled before this host's turn.
 	Withdrawn []Withdrawn `json:"withdrawn,omitempty"`
@@ -103,8 +105,8 @@ func (*NotAppliedRow) Ranges() []string { return nil }
 // Parent returns the host.
 func (n *NotAppliedRow) Parent() (table, key string) { return "host", n.HostID }
 
-// UnlistedDrift is a part of the set of a host's drifted resources that have no compliance error: it was deleted, or the host had too many.
-// The set is split, so that an alert rewrites little of it.
+// UnlistedDrift is a part of the set of a host's drifted resources that have no compliance error: it was deleted, or
+// the host had too many. The set is split, so that an alert rewrites little of it.
 type UnlistedDrift struct {
 	HostID string `json:"hostId"`
 	Part   int    `json:"part"`

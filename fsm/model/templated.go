@@ -6,8 +6,8 @@ import (
 	"slices"
 )
 
-// Templated is the common part of the rows of applications, platforms and distributions. It contains the state of files and
-// parameters by name; the files and parameters themselves are in the row's document.
+// Templated is the common part of the rows of applications, platforms and distributions. It contains the state of files
+// and parameters by name; the files and parameters themselves are in the row's document.
 type Templated struct {
 	Object
 	Lock
@@ -17,7 +17,8 @@ type Templated struct {
 	Parameters map[string]FileState `json:"parameters,omitempty"`
 }
 
-// FileID returns the id of a file. It is derived, so that a clone and every attempt of a transaction store the same pages.
+// FileID returns the id of a file. It is derived, so that a clone and every attempt of a transaction store the same
+// pages.
 func (t *Templated) FileID(name string) string {
 	sum := sha256.Sum256(fmt.Appendf(nil, "%s/%d", t.ID, t.Files[name].Number))
 	return fmt.Sprintf("%X", sum[:16])

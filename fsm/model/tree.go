@@ -12,8 +12,8 @@ import (
 	"unicode"
 )
 
-// Tree is a directory of an application with everything in it. Hosts get its entries as ordinary files and directories, which are
-// named TREE/PATH.
+// Tree is a directory of an application with everything in it. Hosts get its entries as ordinary files and directories,
+// which are named TREE/PATH.
 type Tree struct {
 	Name          string     `json:"name"`          // unique among the trees and directories of the application; required
 	Path          string     `json:"path"`          // absolute path of the top directory on the machine; required
@@ -50,21 +50,39 @@ func (a *ApplicationRow) ExpandTree(t *Tree, entries []TreeEntry) {
 	}
 	top := path.Clean(t.Path)
 	t.entries = entries
-	t.directories = []Directory{{Name: t.Name, Path: top, Owner: t.Owner, Group: t.Group, Mode: t.DirectoryMode, Handling: t.Handling}}
+	t.directories = []Directory{{
+		Name:     t.Name,
+		Path:     top,
+		Owner:    t.Owner,
+		Group:    t.Group,
+		Mode:     t.DirectoryMode,
+		Handling: t.Handling,
+	}}
 	t.files = make([]File, 0, len(entries))
 	for _, e := range entries {
 		name := t.Name + "/" + e.Path
 		where := top + "/" + e.Path
 		if e.IsDir() {
 			t.directories = append(t.directories, Directory{
-				Name: name, Path: where, Owner: t.Owner, Group: t.Group, Mode: cmp.Or(t.DirectoryMode, octal(e.Mode)), Handling: t.Handling,
+				Name:     name,
+				Path:     where,
+				Owner:    t.Owner,
+				Group:    t.Group,
+				Mode:     cmp.Or(t.DirectoryMode, octal(e.Mode)),
+				Handling: t.Handling,
 			})
 			continue
 		}
 		a.Files[name] = FileState{Content: e.Digest}
 		t.files = append(t.files, File{
-			Name: name, Path: where, Owner: t.Owner, Group: t.Group, Mode: t.fileMode(e.Mode), Delimiter: t.Delimiter, verbatim: !t.isTemplate(e.Path),
-			Handling: t.Handling,
+			Name:      name,
+			Path:      where,
+			Owner:     t.Owner,
+			Group:     t.Group,
+			Mode:      t.fileMode(e.Mode),
+			Delimiter: t.Delimiter,
+			verbatim:  !t.isTemplate(e.Path),
+			Handling:  t.Handling,
 		})
 	}
 }
@@ -99,7 +117,8 @@ func (f *File) Verbatim() bool { return f.verbatim || f.Literal }
 
 func octal(mode fs.FileMode) string { return fmt.Sprintf("%03o", uint32(mode)) }
 
-// fileMode returns the mode of a file on the machine. With the tree's mode, all who may read an executable file may execute it.
+// fileMode returns the mode of a file on the machine. With the tree's mode, all who may read an executable file may
+// execute it.
 func (t *Tree) fileMode(uploaded fs.FileMode) string {
 	mode, err := strconv.ParseUint(t.Mode, 8, 12)
 	if err != nil { // not stated
@@ -120,7 +139,8 @@ func (t *Tree) isTemplate(file string) bool {
 }
 
 func (t *Tree) validate(c *checker) {
-	err := cmp.Or(checkPlaced("tree", t.Name, t.Path, t.Mode, t.Owner, t.Group), checkPlaced("directories of tree", t.Name, t.Path, t.DirectoryMode, "", ""))
+	err := cmp.Or(checkPlaced("tree", t.Name, t.Path, t.Mode, t.Owner, t.Group),
+		checkPlaced("directories of tree", t.Name, t.Path, t.DirectoryMode, "", ""))
 	if err != nil {
 		c.check(err)
 		return
@@ -129,7 +149,8 @@ func (t *Tree) validate(c *checker) {
 	c.unique("path", path.Clean(t.Path))
 	for _, pattern := range t.Templates {
 		if _, err := path.Match(pattern, ""); err != nil || !fs.ValidPath(pattern) || strings.Contains(pattern, "**") {
-			c.fail("tree %q: templates has %q: write a pattern for names, such as *.conf, or for paths in the tree, such as etc/*.ini", t.Name, pattern)
+			c.fail("tree %q: templates has %q: write a pattern for names, such as *.conf, or for paths in the tree, "+
+				"such as etc/*.ini", t.Name, pattern)
 		}
 	}
 	for _, r := range t.Resources() {

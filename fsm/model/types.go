@@ -1,7 +1,7 @@
 package model
 
-// Type describes an object type: the names of its routes, its place in folders and exports, and its noun on the command line
-// follow from it.
+// Type describes an object type: the names of its routes, its place in folders and exports, and its noun on the command
+// line follow from it.
 type Type struct {
 	Name      string     // name of the table, and of the kind in events and audit records: "rpmmodule"
 	Title     string     // name in messages: "rpm module"
@@ -70,52 +70,101 @@ func TypesOf(owner string) []Type {
 	return out
 }
 
-// Types returns all object types in the order of their creation: an object comes after its owner, and after those to which it may refer.
+// Types returns all object types in the order of their creation: an object comes after its owner, and after those to
+// which it may refer.
 func Types() []Type {
 	return []Type{
-		userType(), organizationType(), applicationKeyType(), applicationType(), rpmModuleType(), gitType(), distributionType(), platformType(),
-		environmentType(), hostType(), contextType(), platformContextType(), distributionContextType(), hostgroupType(), orchestrationType(),
+		userType(), organizationType(), applicationKeyType(), applicationType(), rpmModuleType(),
+		gitType(), distributionType(), platformType(),
+		environmentType(), hostType(), contextType(), platformContextType(),
+		distributionContextType(), hostgroupType(), orchestrationType(),
 		orchestrationHandlerType(), webhookType(), pipelineType(), jobType(), notificationType(), roleType(),
 	}
 }
 
 func userType() Type {
 	return Type{
-		Name: "user", Title: "user", Path: "users", Route: "users", Param: "name", NameField: "username", Local: true,
-		New: func() any { return &User{} },
+		Name:      "user",
+		Title:     "user",
+		Path:      "users",
+		Route:     "users",
+		Param:     "name",
+		NameField: "username",
+		Local:     true,
+		New:       func() any { return &User{} },
 		Command: Command{
-			Noun: "user", Argument: "NAME", Summary: "Users of the site (for its administrators)",
-			Example: "  muster user create anna --new-password-file /run/anna.pw\n  muster user password anna --new-password-file /run/anna.pw\n" +
+			Noun:     "user",
+			Argument: "NAME",
+			Summary:  "Users of the site (for its administrators)",
+			Example: "  muster user create anna --new-password-file /run/anna.pw\n" +
+				"  muster user password anna --new-password-file /run/anna.pw\n" +
 				"  muster group add users anna -O acme",
 			Columns: []Column{{"NAME", "username"}, {"FULL NAME", "fullname"}, {"EMAIL", "email"}, {"ADMIN", "admin"}},
-			Flags:   []Flag{{Name: "fullname", Field: "fullname", Help: "the person's name"}, {Name: "email", Field: "email", Help: "mail address"}},
+			Flags: []Flag{
+				{Name: "fullname", Field: "fullname", Help: "the person's name"},
+				{Name: "email", Field: "email", Help: "mail address"},
+			},
 		},
 	}
 }
 
 func organizationType() Type {
 	return Type{
-		Name: "organization", Title: "organization", Path: "organizations", Route: "organizations", Param: "org", NameField: "name",
-		New: func() any { return &Organization{} }, Settings: true, Computed: []string{"environments", "groups", "access", "suspended"},
+		Name:      "organization",
+		Title:     "organization",
+		Path:      "organizations",
+		Route:     "organizations",
+		Param:     "org",
+		NameField: "name",
+		New:       func() any { return &Organization{} },
+		Settings:  true,
+		Computed:  []string{"environments", "groups", "access", "suspended"},
 		Command: Command{
-			Noun: "organization", Argument: "ORGANIZATION", Summary: "Organizations: owners of environments, applications and groups",
-			Example: "  muster organization create acme --description 'ACME Ltd'\n  muster organization list -o name",
-			Columns: []Column{{"NAME", "name"}, {"ENVIRONMENTS", "environments"}, {"DESCRIPTION", "description"}, {"SUSPENDED", "suspended.reason"}},
-			Flags:   []Flag{descriptionFlag(), driftFlag()}, Waits: true,
+			Noun:     "organization",
+			Argument: "ORGANIZATION",
+			Summary:  "Organizations: owners of environments, applications and groups",
+			Example:  "  muster organization create acme --description 'ACME Ltd'\n  muster organization list -o name",
+			Columns: []Column{
+				{"NAME", "name"},
+				{"ENVIRONMENTS", "environments"},
+				{"DESCRIPTION", "description"},
+				{"SUSPENDED", "suspended.reason"},
+			},
+			Flags: []Flag{descriptionFlag(), driftFlag()},
+			Waits: true,
 		},
 	}
 }
 
 func applicationKeyType() Type {
 	return Type{
-		Name: "applicationkey", Title: "application key", Owner: "organization", Path: "applicationkeys", Route: "applicationkeys", Param: "key",
-		NameField: "name", New: func() any { return &ApplicationKey{} }, Secrets: []string{"token"}, Local: true, Computed: []string{"token"},
+		Name:      "applicationkey",
+		Title:     "application key",
+		Owner:     "organization",
+		Path:      "applicationkeys",
+		Route:     "applicationkeys",
+		Param:     "key",
+		NameField: "name",
+		New:       func() any { return &ApplicationKey{} },
+		Secrets:   []string{"token"},
+		Local:     true,
+		Computed:  []string{"token"},
 		Command: Command{
-			Noun: "key", Argument: "KEY", Summary: "Application keys: credentials for programs, with the rights of a group",
-			Example: "  muster key create ci --group users -O acme -o json\n  muster key reset ci -O acme",
-			Columns: []Column{{"NAME", "name"}, {"GROUP", "group"}, {"METHOD", "method"}, {"CREATOR", "creator"}, {"EXPIRES", "expirationDate"}, {"TOKEN", "token"}},
+			Noun:     "key",
+			Argument: "KEY",
+			Summary:  "Application keys: credentials for programs, with the rights of a group",
+			Example:  "  muster key create ci --group users -O acme -o json\n  muster key reset ci -O acme",
+			Columns: []Column{
+				{"NAME", "name"},
+				{"GROUP", "group"},
+				{"METHOD", "method"},
+				{"CREATOR", "creator"},
+				{"EXPIRES", "expirationDate"},
+				{"TOKEN", "token"},
+			},
 			Flags: []Flag{
-				descriptionFlag(), {Name: "group", Field: "group", Help: "group whose rights the key has"}, {Name: "method", Field: "method", Help: "TOKEN (the default) or BASIC_AUTH"},
+				descriptionFlag(), {Name: "group", Field: "group", Help: "group whose rights the key has"},
+				{Name: "method", Field: "method", Help: "TOKEN (the default) or BASIC_AUTH"},
 				{Name: "expires", Field: "expirationDate", Help: "when it ends, like 2018-04-04T15:37:30.612+0200"},
 			},
 		},
@@ -124,42 +173,85 @@ func applicationKeyType() Type {
 
 func applicationType() Type {
 	return Type{
-		Name: "application", Title: "application", Owner: "organization", Path: "applications", Route: "applications", Param: "app", NameField: "name",
-		New: func() any { return &Application{} }, Files: true, Picture: true,
+		Name:      "application",
+		Title:     "application",
+		Owner:     "organization",
+		Path:      "applications",
+		Route:     "applications",
+		Param:     "app",
+		NameField: "name",
+		New:       func() any { return &Application{} },
+		Files:     true,
+		Picture:   true,
 		Command: Command{
-			Noun: "application", Argument: "APPLICATION", Summary: "Applications: packages, files and services that belong together",
+			Noun:     "application",
+			Argument: "APPLICATION",
+			Summary:  "Applications: packages, files and services that belong together",
 			Example: "  muster application create -f nginx.yaml -O acme\n  muster application show nginx -o yaml > nginx.yaml\n" +
 				"  muster file upload nginx.conf ./nginx.conf.ftl --application nginx",
-			Columns: []Column{{"NAME", "name"}, {"LOCKED", "locked"}, {"PACKAGES", "packages"}, {"SERVICES", "services"}, {"DESCRIPTION", "description"}},
-			Flags:   []Flag{descriptionFlag(), driftFlag()}, Waits: true,
+			Columns: []Column{
+				{"NAME", "name"},
+				{"LOCKED", "locked"},
+				{"PACKAGES", "packages"},
+				{"SERVICES", "services"},
+				{"DESCRIPTION", "description"},
+			},
+			Flags: []Flag{descriptionFlag(), driftFlag()},
+			Waits: true,
 		},
 	}
 }
 
 func rpmModuleType() Type {
 	return Type{
-		Name: "rpmmodule", Title: "rpm module", Owner: "application", Path: "rpmmodules", Route: "applications.rpmmodules", Param: "mod",
-		NameField: "name", New: func() any { return &RpmModule{} },
+		Name:      "rpmmodule",
+		Title:     "rpm module",
+		Owner:     "application",
+		Path:      "rpmmodules",
+		Route:     "applications.rpmmodules",
+		Param:     "mod",
+		NameField: "name",
+		New:       func() any { return &RpmModule{} },
 		Command: Command{
-			Noun: "module", Argument: "MODULE", Summary: "RPM modules from ComodIT, kept for exports: hosts do not get them, so use the collection commands",
-			Example: "  muster application module create nodejs --stream 20 --application site -O acme",
-			Columns: []Column{{"NAME", "name"}, {"STREAM", "stream"}, {"PROFILE", "profile"}, {"ENABLED", "enabled"}},
-			Flags:   []Flag{{Name: "stream", Field: "stream", Help: "stream"}, {Name: "profile", Field: "profile", Help: "profile"}},
+			Noun:     "module",
+			Argument: "MODULE",
+			Summary:  "RPM modules from ComodIT, kept for exports: hosts do not get them, so use the collection commands",
+			Example:  "  muster application module create nodejs --stream 20 --application site -O acme",
+			Columns:  []Column{{"NAME", "name"}, {"STREAM", "stream"}, {"PROFILE", "profile"}, {"ENABLED", "enabled"}},
+			Flags: []Flag{
+				{Name: "stream", Field: "stream", Help: "stream"},
+				{Name: "profile", Field: "profile", Help: "profile"},
+			},
 		},
 	}
 }
 
 func gitType() Type {
 	return Type{
-		Name: "git", Title: "git repository", Owner: "application", Path: "gits", Route: "applications.gits", Param: "git", NameField: "name",
-		New: func() any { return &Git{} }, Secrets: []string{"token"},
+		Name:      "git",
+		Title:     "git repository",
+		Owner:     "application",
+		Path:      "gits",
+		Route:     "applications.gits",
+		Param:     "git",
+		NameField: "name",
+		New:       func() any { return &Git{} },
+		Secrets:   []string{"token"},
 		Command: Command{
-			Noun: "git", Argument: "REPOSITORY", Summary: "Git repositories from ComodIT, kept for exports: hosts do not get them, so use the collection git",
-			Example: "  muster application git create site --endpoint https://example.org/site.git --branch main --application site -O acme",
+			Noun:     "git",
+			Argument: "REPOSITORY",
+			Summary:  "Git repositories from ComodIT, kept for exports: hosts do not get them, so use the collection git",
+			Example: "  muster application git create site --endpoint https://example.org/site.git --branch main " +
+				"--application site -O acme",
 			Columns: []Column{{"NAME", "name"}, {"ENDPOINT", "endpoint"}, {"BRANCH", "branch"}},
 			Flags: []Flag{
-				{Name: "endpoint", Field: "endpoint", Help: "address of the repository"}, {Name: "branch", Field: "branch", Help: "branch"},
-				{Name: "key-name", Field: "keyName", Help: "file with the SSH key"}, {Name: "method", Field: "authenticationMethod", Help: "HTTPS or SSH"},
+				{
+					Name:  "endpoint",
+					Field: "endpoint",
+					Help:  "address of the repository",
+				}, {Name: "branch", Field: "branch", Help: "branch"},
+				{Name: "key-name", Field: "keyName", Help: "file with the SSH key"},
+				{Name: "method", Field: "authenticationMethod", Help: "HTTPS or SSH"},
 			},
 		},
 	}
@@ -167,58 +259,131 @@ func gitType() Type {
 
 func distributionType() Type {
 	return Type{
-		Name: "distribution", Title: "distribution", Owner: "organization", Path: "distributions", Route: "distributions", Param: "dist", NameField: "name",
-		New: func() any { return &Distribution{} }, Settings: true, Files: true, Picture: true,
+		Name:      "distribution",
+		Title:     "distribution",
+		Owner:     "organization",
+		Path:      "distributions",
+		Route:     "distributions",
+		Param:     "dist",
+		NameField: "name",
+		New:       func() any { return &Distribution{} },
+		Settings:  true,
+		Files:     true,
+		Picture:   true,
 		Command: Command{
-			Noun: "distribution", Argument: "DISTRIBUTION", Summary: "Distributions: operating systems, with settings, parameters and files for their installers",
-			Example: "  muster distribution create os --flavor debian -O acme\n  muster file upload preseed.cfg ./preseed.cfg --distribution os\n" +
+			Noun:     "distribution",
+			Argument: "DISTRIBUTION",
+			Summary:  "Distributions: operating systems, with settings, parameters and files for their installers",
+			Example: "  muster distribution create os --flavor debian -O acme\n" +
+				"  muster file upload preseed.cfg ./preseed.cfg --distribution os\n" +
 				"  muster distribution flavor show debian",
-			Columns: []Column{{"NAME", "name"}, {"LOCKED", "locked"}, {"SETTINGS", "settings"}, {"FILES", "files"}, {"DESCRIPTION", "description"}},
-			Flags:   []Flag{descriptionFlag()}, Waits: true,
+			Columns: []Column{
+				{"NAME", "name"},
+				{"LOCKED", "locked"},
+				{"SETTINGS", "settings"},
+				{"FILES", "files"},
+				{"DESCRIPTION", "description"},
+			},
+			Flags: []Flag{descriptionFlag()},
+			Waits: true,
 		},
 	}
 }
 
 func platformType() Type {
 	return Type{
-		Name: "platform", Title: "platform", Owner: "organization", Path: "platforms", Route: "platforms", Param: "plat", NameField: "name",
-		New: func() any { return &Platform{} }, Settings: true, Files: true,
+		Name:      "platform",
+		Title:     "platform",
+		Owner:     "organization",
+		Path:      "platforms",
+		Route:     "platforms",
+		Param:     "plat",
+		NameField: "name",
+		New:       func() any { return &Platform{} },
+		Settings:  true,
+		Files:     true,
 		Command: Command{
-			Noun: "platform", Argument: "PLATFORM", Summary: "Platforms: where machines can be made, with driver, settings, parameters and files",
+			Noun:     "platform",
+			Argument: "PLATFORM",
+			Summary:  "Platforms: where machines can be made, with driver, settings, parameters and files",
 			Example: "  muster platform create cloud -f cloud.yaml -O acme\n  muster setting set zone eu-1 --platform cloud -O acme\n" +
 				"  muster file upload boot.ipxe ./boot.ipxe --platform cloud",
-			Columns: []Column{{"NAME", "name"}, {"DRIVER", "driver"}, {"SETTINGS", "settings"}, {"FILES", "files"}, {"DESCRIPTION", "description"}},
-			Flags:   []Flag{descriptionFlag()}, Waits: true,
+			Columns: []Column{
+				{"NAME", "name"},
+				{"DRIVER", "driver"},
+				{"SETTINGS", "settings"},
+				{"FILES", "files"},
+				{"DESCRIPTION", "description"},
+			},
+			Flags: []Flag{descriptionFlag()},
+			Waits: true,
 		},
 	}
 }
 
 func environmentType() Type {
 	return Type{
-		Name: "environment", Title: "environment", Owner: "organization", Path: "environments", Route: "environments", Param: "env", NameField: "name",
-		New: func() any { return &Environment{} }, Settings: true, Computed: []string{"hosts"},
+		Name:      "environment",
+		Title:     "environment",
+		Owner:     "organization",
+		Path:      "environments",
+		Route:     "environments",
+		Param:     "env",
+		NameField: "name",
+		New:       func() any { return &Environment{} },
+		Settings:  true,
+		Computed:  []string{"hosts"},
 		Command: Command{
-			Noun: "environment", Argument: "ENVIRONMENT", Summary: "Environments: sets of hosts with common settings",
-			Example: "  muster environment create Dev -O acme\n  muster environment clone Dev Test -O acme",
-			Columns: []Column{{"NAME", "name"}, {"HOSTS", "hosts"}, {"DESCRIPTION", "description"}},
-			Flags:   []Flag{descriptionFlag(), driftFlag()}, Waits: true,
+			Noun:     "environment",
+			Argument: "ENVIRONMENT",
+			Summary:  "Environments: sets of hosts with common settings",
+			Example:  "  muster environment create Dev -O acme\n  muster environment clone Dev Test -O acme",
+			Columns:  []Column{{"NAME", "name"}, {"HOSTS", "hosts"}, {"DESCRIPTION", "description"}},
+			Flags:    []Flag{descriptionFlag(), driftFlag()},
+			Waits:    true,
 		},
 	}
 }
 
 func hostType() Type {
 	return Type{
-		Name: "host", Title: "host", Owner: "environment", Path: "hosts", Route: "hosts", Param: "host", NameField: "name",
-		New: func() any { return &Host{} }, Settings: true,
-		Computed: []string{"platform", "distribution", "applications", "environment", "state", "sync", "reason", "failedChanges", "pause", "ruleLabels", "roles", "instance"},
+		Name:      "host",
+		Title:     "host",
+		Owner:     "environment",
+		Path:      "hosts",
+		Route:     "hosts",
+		Param:     "host",
+		NameField: "name",
+		New:       func() any { return &Host{} },
+		Settings:  true,
+		Computed: []string{
+			"platform", "distribution", "applications", "environment", "state", "sync", "reason", "failedChanges",
+			"pause", "ruleLabels", "roles", "instance",
+		},
 		Command: Command{
-			Noun: "host", Argument: "HOST", Summary: "Hosts: find them, install applications, and see their history",
+			Noun:     "host",
+			Argument: "HOST",
+			Summary:  "Hosts: find them, install applications, and see their history",
 			Example: "  muster host list -O acme -E Dev\n  muster host install web1 nginx --wait -O acme -E Dev\n" +
 				"  muster host run-handler web1 nginx reload --wait\n  muster host render web1 nginx nginx.conf",
-			Columns: []Column{{"NAME", "name"}, {"APPLICATIONS", "applications"}, {"DESCRIPTION", "description"}, {"REASON", "reason"}},
+			Columns: []Column{
+				{"NAME", "name"},
+				{"APPLICATIONS", "applications"},
+				{"DESCRIPTION", "description"},
+				{"REASON", "reason"},
+			},
 			Flags: []Flag{
-				descriptionFlag(), driftFlag(), {Name: "install", Field: "applications", Help: "application to install; may be repeated (create only)", List: true},
-				{Name: "platform", Field: "platform", Help: "its platform (create only)"}, {Name: "distribution", Field: "distribution", Help: "its distribution (create only)"},
+				descriptionFlag(), driftFlag(), {
+					Name:  "install",
+					Field: "applications",
+					Help:  "application to install; may be repeated (create only)",
+					List:  true,
+				},
+				{Name: "platform", Field: "platform", Help: "its platform (create only)"}, {
+					Name:  "distribution",
+					Field: "distribution",
+					Help:  "its distribution (create only)",
+				},
 				{Name: "move-to", Field: "environment", Help: "another environment to move it to (update only)"},
 			},
 			Waits: true,
@@ -229,95 +394,183 @@ func hostType() Type {
 // contextType describes an application on a host.
 func contextType() Type {
 	return Type{
-		Name: "context", Title: "application on host", Owner: "host", Path: "applications", Route: "host.applications", Param: "app", NameField: "application",
-		New: func() any { return &ApplicationContext{} }, Settings: true, Computed: []string{"application", "environment", "host", "byRole"},
+		Name:      "context",
+		Title:     "application on host",
+		Owner:     "host",
+		Path:      "applications",
+		Route:     "host.applications",
+		Param:     "app",
+		NameField: "application",
+		New:       func() any { return &ApplicationContext{} },
+		Settings:  true,
+		Computed:  []string{"application", "environment", "host", "byRole"},
 	}
 }
 
 func platformContextType() Type {
 	return Type{
-		Name: "platformcontext", Title: "platform of host", Owner: "host", Path: "platform", Route: "host.platform", NameField: "platform",
-		New: func() any { return &PlatformContext{} }, Single: true, Settings: true, Computed: []string{"environment", "host"},
+		Name:      "platformcontext",
+		Title:     "platform of host",
+		Owner:     "host",
+		Path:      "platform",
+		Route:     "host.platform",
+		NameField: "platform",
+		New:       func() any { return &PlatformContext{} },
+		Single:    true,
+		Settings:  true,
+		Computed:  []string{"environment", "host"},
 	}
 }
 
 func distributionContextType() Type {
 	return Type{
-		Name: "distributioncontext", Title: "distribution of host", Owner: "host", Path: "distribution", Route: "host.distribution", NameField: "distribution",
-		New: func() any { return &DistributionContext{} }, Single: true, Settings: true, Computed: []string{"environment", "host"},
+		Name:      "distributioncontext",
+		Title:     "distribution of host",
+		Owner:     "host",
+		Path:      "distribution",
+		Route:     "host.distribution",
+		NameField: "distribution",
+		New:       func() any { return &DistributionContext{} },
+		Single:    true,
+		Settings:  true,
+		Computed:  []string{"environment", "host"},
 	}
 }
 
 func hostgroupType() Type {
 	return Type{
-		Name: "hostgroup", Title: "host group", Owner: "organization", Path: "hostgroups", Route: "hostgroups", Param: "hg", NameField: "name",
-		New: func() any { return &Hostgroup{} }, Settings: true,
+		Name:      "hostgroup",
+		Title:     "host group",
+		Owner:     "organization",
+		Path:      "hostgroups",
+		Route:     "hostgroups",
+		Param:     "hg",
+		NameField: "name",
+		New:       func() any { return &Hostgroup{} },
+		Settings:  true,
 		Command: Command{
-			Noun: "hostgroup", Argument: "HOSTGROUP", Summary: "Host groups: hosts in an order, with settings between those of host and environment",
-			Example: "  muster host group create frontends -f frontends.yaml -O acme\n  muster setting set port 8080 --hostgroup frontends -O acme",
+			Noun:     "hostgroup",
+			Argument: "HOSTGROUP",
+			Summary:  "Host groups: hosts in an order, with settings between those of host and environment",
+			Example: "  muster host group create frontends -f frontends.yaml -O acme\n" +
+				"  muster setting set port 8080 --hostgroup frontends -O acme",
 			Columns: []Column{{"NAME", "name"}, {"HOSTS", "hosts"}, {"SETTINGS", "settings"}, {"DESCRIPTION", "description"}},
-			Flags:   []Flag{descriptionFlag()}, Waits: true,
+			Flags:   []Flag{descriptionFlag()},
+			Waits:   true,
 		},
 	}
 }
 
 func orchestrationType() Type {
 	return Type{
-		Name: "orchestration", Title: "orchestration", Owner: "organization", Path: "orchestrations", Route: "orchestrations", Param: "orch", NameField: "name",
-		New: func() any { return &Orchestration{} },
+		Name:      "orchestration",
+		Title:     "orchestration",
+		Owner:     "organization",
+		Path:      "orchestrations",
+		Route:     "orchestrations",
+		Param:     "orch",
+		NameField: "name",
+		New:       func() any { return &Orchestration{} },
 		Command: Command{
-			Noun: "orchestration", Argument: "ORCHESTRATION", Summary: "Orchestrations: operations that hosts do, one host after the other",
-			Example: "  muster rollout orchestration create upgrade -f upgrade.yaml -O acme\n  muster rollout orchestration run upgrade --wait",
-			Columns: []Column{{"NAME", "name"}, {"OPERATIONS", "applicationsOperations"}, {"SELECTOR", "query"}, {"GROUPS", "orderedHostGroup"}, {"DESCRIPTION", "description"}},
-			Flags:   []Flag{descriptionFlag()},
+			Noun:     "orchestration",
+			Argument: "ORCHESTRATION",
+			Summary:  "Orchestrations: operations that hosts do, one host after the other",
+			Example: "  muster rollout orchestration create upgrade -f upgrade.yaml -O acme\n" +
+				"  muster rollout orchestration run upgrade --wait",
+			Columns: []Column{
+				{"NAME", "name"},
+				{"OPERATIONS", "applicationsOperations"},
+				{"SELECTOR", "query"},
+				{"GROUPS", "orderedHostGroup"},
+				{"DESCRIPTION", "description"},
+			},
+			Flags: []Flag{descriptionFlag()},
 		},
 	}
 }
 
 func orchestrationHandlerType() Type {
 	return Type{
-		Name: "orchestrationhandler", Title: "handler", Owner: "orchestration", Path: "handlers", Route: "orchestrations.handlers", Param: "handler",
-		NameField: "name", New: func() any { return &OrchestrationHandler{} }, Embedded: true,
+		Name:      "orchestrationhandler",
+		Title:     "handler",
+		Owner:     "orchestration",
+		Path:      "handlers",
+		Route:     "orchestrations.handlers",
+		Param:     "handler",
+		NameField: "name",
+		New:       func() any { return &OrchestrationHandler{} },
+		Embedded:  true,
 		Command: Command{
-			Noun: "handler", Argument: "HANDLER", Summary: "Settings that trigger an orchestration",
-			Example: "  muster rollout orchestration handler create on-port --orchestration roll -f handler.yaml",
-			Columns: []Column{{"NAME", "name"}, {"TRIGGERS", "triggers"}},
-			Flags:   []Flag{{Name: "trigger", Field: "triggers", Help: "key of a setting; may be repeated", List: true}},
+			Noun:     "handler",
+			Argument: "HANDLER",
+			Summary:  "Settings that trigger an orchestration",
+			Example:  "  muster rollout orchestration handler create on-port --orchestration roll -f handler.yaml",
+			Columns:  []Column{{"NAME", "name"}, {"TRIGGERS", "triggers"}},
+			Flags:    []Flag{{Name: "trigger", Field: "triggers", Help: "key of a setting; may be repeated", List: true}},
 		},
 	}
 }
 
 func pipelineType() Type {
 	return Type{
-		Name: "pipeline", Title: "pipeline", Owner: "organization", Path: "pipelines", Route: "pipelines", Param: "pipe", NameField: "name",
-		New: func() any { return &Pipeline{} },
+		Name:      "pipeline",
+		Title:     "pipeline",
+		Owner:     "organization",
+		Path:      "pipelines",
+		Route:     "pipelines",
+		Param:     "pipe",
+		NameField: "name",
+		New:       func() any { return &Pipeline{} },
 		Command: Command{
-			Noun: "pipeline", Argument: "PIPELINE", Summary: "Pipelines: orchestrations and webhooks, one after the other",
-			Example: "  muster rollout pipeline create release -f release.yaml -O acme\n  muster rollout pipeline run release --wait",
-			Columns: []Column{{"NAME", "name"}, {"STAGES", "stages"}, {"DESCRIPTION", "description"}},
-			Flags:   []Flag{descriptionFlag()},
+			Noun:     "pipeline",
+			Argument: "PIPELINE",
+			Summary:  "Pipelines: orchestrations and webhooks, one after the other",
+			Example:  "  muster rollout pipeline create release -f release.yaml -O acme\n  muster rollout pipeline run release --wait",
+			Columns:  []Column{{"NAME", "name"}, {"STAGES", "stages"}, {"DESCRIPTION", "description"}},
+			Flags:    []Flag{descriptionFlag()},
 		},
 	}
 }
 
 func jobType() Type {
 	return Type{
-		Name: "job", Title: "job", Owner: "organization", Path: "jobs", Route: "jobs", Param: "job", NameField: "name",
-		New: func() any { return &Job{} }, Secrets: []string{"operation.arguments"}, // any argument may be a password
+		Name:      "job",
+		Title:     "job",
+		Owner:     "organization",
+		Path:      "jobs",
+		Route:     "jobs",
+		Param:     "job",
+		NameField: "name",
+		New:       func() any { return &Job{} },
+		Secrets:   []string{"operation.arguments"}, // any argument may be a password
 		Command: Command{
-			Noun: "job", Argument: "JOB", Summary: "Jobs: actions on hosts at a date, or by a cron expression",
+			Noun:     "job",
+			Argument: "JOB",
+			Summary:  "Jobs: actions on hosts at a date, or by a cron expression",
 			Example: "  muster job create repair --action reapply-drift -q 'env:Prod state:drifted' --batch 10% --cron '0 3 * * *'\n" +
-				"  muster job create restart --action service --arg application=web --arg name=nginx --arg verb=restart -q app:web --canary web1\n" +
-				"  muster job create nightly-stop --action STOP_HOST --input organizations/acme/environments/Dev/hosts/web1 --cron '0 22 * * mon-fri' -O acme\n" +
+				"  muster job create restart --action service --arg application=web --arg name=nginx --arg verb=restart -q " +
+				"app:web --canary web1\n" +
+				"  muster job create nightly-stop --action STOP_HOST --input organizations/acme/environments/Dev/hosts/web1 " +
+				"--cron '0 22 * * mon-fri' -O acme\n" +
 				"  muster job run nightly-stop --wait",
 			Columns: []Column{
-				{"NAME", "name"}, {"ENABLED", "enabled"}, {"CRON", "cron"}, {"DATE", "date"}, {"ACTION", "action"}, {"SELECTOR", "q"}, {"INPUT", "input"}, {"NEXT", "nextRun"},
+				{"NAME", "name"}, {"ENABLED", "enabled"}, {"CRON", "cron"}, {"DATE", "date"}, {"ACTION", "action"},
+				{"SELECTOR", "q"}, {"INPUT", "input"}, {"NEXT", "nextRun"},
 				{"RESULT", "lastResult"}, {"ERROR", "lastError"},
 			},
 			Flags: []Flag{
-				descriptionFlag(), {Name: "action", Field: "action", Help: "what to do: see muster job actions; with --input, a name of ComodIT such as STOP_HOST"},
-				{Name: "input", Field: "input", Help: "instead of -q: path of one host: organizations/ORG/environments/ENV/hosts/HOST"},
-				{Name: "cron", Field: "cron", Help: "when, as five fields of crontab, in UTC"}, {Name: "date", Field: "date", Help: "when, once: 2018-04-04T15:37:30.612+0200"},
+				descriptionFlag(), {
+					Name:  "action",
+					Field: "action",
+					Help:  "what to do: see muster job actions; with --input, a name of ComodIT such as STOP_HOST",
+				},
+				{
+					Name:  "input",
+					Field: "input",
+					Help:  "instead of -q: path of one host: organizations/ORG/environments/ENV/hosts/HOST",
+				},
+				{Name: "cron", Field: "cron", Help: "when, as five fields of crontab, in UTC"},
+				{Name: "date", Field: "date", Help: "when, once: 2018-04-04T15:37:30.612+0200"},
 				{Name: "enabled", Field: "enabled", Help: "true or false"},
 			},
 		},
@@ -326,16 +579,41 @@ func jobType() Type {
 
 func webhookType() Type {
 	return Type{
-		Name: "webhook", Title: "webhook", Owner: "organization", Path: "webhooks", Route: "webhooks", Param: "hook", NameField: "name",
-		New: func() any { return &Webhook{} }, Secrets: []string{"token", "signingSecret"},
+		Name:      "webhook",
+		Title:     "webhook",
+		Owner:     "organization",
+		Path:      "webhooks",
+		Route:     "webhooks",
+		Param:     "hook",
+		NameField: "name",
+		New:       func() any { return &Webhook{} },
+		Secrets:   []string{"token", "signingSecret"},
 		Command: Command{
-			Noun: "webhook", Argument: "WEBHOOK", Summary: "Webhooks: events sent to other servers as they happen",
-			Example: "  muster notification webhook create chat --server hooks.example.org --path /in --event 'host.*' -O acme\n  muster notification webhook deliveries chat -O acme\n" +
+			Noun:     "webhook",
+			Argument: "WEBHOOK",
+			Summary:  "Webhooks: events sent to other servers as they happen",
+			Example: "  muster notification webhook create chat --server hooks.example.org --path /in --event 'host.*' -O " +
+				"acme\n  muster notification webhook deliveries chat -O acme\n" +
 				"  muster notification webhook create chat -f chat.yaml -O acme\n  muster notification webhook show chat -o yaml",
-			Columns: []Column{{"NAME", "name"}, {"METHOD", "method"}, {"SERVER", "serverName"}, {"PATH", "path"}, {"DESCRIPTION", "description"}},
+			Columns: []Column{
+				{"NAME", "name"},
+				{"METHOD", "method"},
+				{"SERVER", "serverName"},
+				{"PATH", "path"},
+				{"DESCRIPTION", "description"},
+			},
 			Flags: []Flag{
-				descriptionFlag(), {Name: "event", Field: "events", Help: "kind of events to send: host.created, host.*, *; may be repeated", List: true},
-				{Name: "server", Field: "serverName", Help: "name of the server"}, {Name: "path", Field: "path", Help: "path at the server"},
+				descriptionFlag(), {
+					Name:  "event",
+					Field: "events",
+					Help:  "kind of events to send: host.created, host.*, *; may be repeated",
+					List:  true,
+				},
+				{
+					Name:  "server",
+					Field: "serverName",
+					Help:  "name of the server",
+				}, {Name: "path", Field: "path", Help: "path at the server"},
 				{Name: "paused", Field: "paused", Help: "send no events", Bool: true},
 			},
 		},
@@ -344,11 +622,21 @@ func webhookType() Type {
 
 func notificationType() Type {
 	return Type{
-		Name: "notification", Title: "notification channel", Owner: "organization", Path: "notifications", Route: "notifications", Param: "chan",
-		NameField: "name", New: func() any { return &NotificationChannel{} }, Secrets: []string{"value"},
+		Name:      "notification",
+		Title:     "notification channel",
+		Owner:     "organization",
+		Path:      "notifications",
+		Route:     "notifications",
+		Param:     "chan",
+		NameField: "name",
+		New:       func() any { return &NotificationChannel{} },
+		Secrets:   []string{"value"},
 		Command: Command{
-			Noun: "notification", Argument: "CHANNEL", Summary: "Notification channels: notices by mail or to a URL",
-			Example: "  muster notification create ops -f ops.yaml -O acme\n  muster notification test ops -O acme\n  muster notification deliveries ops -O acme",
+			Noun:     "notification",
+			Argument: "CHANNEL",
+			Summary:  "Notification channels: notices by mail or to a URL",
+			Example: "  muster notification create ops -f ops.yaml -O acme\n  muster notification test ops -O acme\n" +
+				"  muster notification deliveries ops -O acme",
 			Columns: []Column{{"NAME", "name"}, {"CHANNEL", "channel"}, {"EVENTS", "notifiableViews"}},
 			Flags: []Flag{descriptionFlag(), {Name: "channel", Field: "channel", Help: "kind of channel"},
 				{Name: "paused", Field: "paused", Help: "send no notices", Bool: true}},

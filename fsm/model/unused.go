@@ -15,8 +15,9 @@ import (
 // maxUnused is how many parts of a document UnusedParts names.
 const maxUnused = 5
 
-// UnusedParts returns a message for each of the first parts of a JSON document that can have no effect: unknown fields, and values
-// that never apply. t is the type of the document. Invalid JSON and values of the wrong type are left to the decoder.
+// UnusedParts returns a message for each of the first parts of a JSON document that can have no effect: unknown fields,
+// and values that never apply. t is the type of the document. Invalid JSON and values of the wrong type are left to the
+// decoder.
 func UnusedParts(t reflect.Type, doc []byte) []string {
 	w := unusedFinder{dec: jsontext.NewDecoder(bytes.NewBuffer(doc)), fields: map[reflect.Type][]field{}}
 	if t != nil {
@@ -103,21 +104,24 @@ func (w *unusedFinder) object(t reflect.Type) error {
 	return err
 }
 
-// isOriginalField reports whether ComodIT has a field that Muster only keeps: those about its store, and the parameters of a file.
-// Exports of the published client have them.
+// isOriginalField reports whether ComodIT has a field that Muster only keeps: those about its store, and the parameters
+// of a file. Exports of the published client have them.
 func isOriginalField(t reflect.Type, name string) bool {
 	if t == reflect.TypeFor[File]() {
 		return name == "parameters"
 	}
-	return slices.Contains([]reflect.Type{reflect.TypeFor[Application](), reflect.TypeFor[Distribution](), reflect.TypeFor[Platform]()}, t) &&
-		slices.Contains([]string{"url", "documentation", "license", "price", "canPull", "canPush", "publishedAs", "purchasedAs"}, name)
+	return slices.Contains([]reflect.Type{reflect.TypeFor[Application](),
+		reflect.TypeFor[Distribution](), reflect.TypeFor[Platform]()}, t) &&
+		slices.Contains([]string{"url", "documentation", "license", "price", "canPull",
+			"canPush", "publishedAs", "purchasedAs"}, name)
 }
 
 // unknownField returns the message for a field, with a similar one, or else with all that can be given.
 func unknownField(name string, known []field) string {
 	var names []string
 	for _, f := range known {
-		if !f.readOnly && f.name != "uuid" && f.name != "organization" && (f.name != "version" || f.value.Kind() == reflect.String) {
+		if !f.readOnly && f.name != "uuid" && f.name != "organization" &&
+			(f.name != "version" || f.value.Kind() == reflect.String) {
 			names = append(names, f.name)
 		}
 	}
@@ -142,8 +146,10 @@ func (w *unusedFinder) triggers() error {
 		case len(w.found) == maxUnused:
 		case strings.ContainsAny(key, "*?"):
 			w.report(w.dec.StackPointer(), fmt.Sprintf("%.40q is no pattern, so the handler would not run: list each key", key))
-		case strings.HasPrefix(key, "_") && key != "_install" && key != "_uninstall" && !strings.HasPrefix(key, "_application["):
-			w.report(w.dec.StackPointer(), fmt.Sprintf("no setting is named %.40q, so the handler would not run: give a key, _install or _uninstall", key))
+		case strings.HasPrefix(key, "_") && key != "_install" && key != "_uninstall" &&
+			!strings.HasPrefix(key, "_application["):
+			w.report(w.dec.StackPointer(),
+				fmt.Sprintf("no setting is named %.40q, so the handler would not run: give a key, _install or _uninstall", key))
 		}
 	}
 	if err == nil {

@@ -14,7 +14,8 @@ type Usage struct {
 	Bytes        int64  `json:"bytes"`        // largest size of what it stored
 }
 
-// UsageRow is the usage of an organization on a day on which it changed. Its levels hold until the next row. It outlives the organization.
+// UsageRow is the usage of an organization on a day on which it changed. Its levels hold until the next row. It
+// outlives the organization.
 type UsageRow struct {
 	OrgID   string    `json:"orgId"`
 	Name    string    `json:"name,omitempty"`    // of the organization; only in the latest row

@@ -144,7 +144,8 @@ const (
 	KeyBasicAuth = "BASIC_AUTH"
 )
 
-// ApplicationKey is the document of contract section 3.1. Only the response to its creation contains Token and SecretKey.
+// ApplicationKey is the document of contract section 3.1. Only the response to its creation contains Token and
+// SecretKey.
 type ApplicationKey struct {
 	UUID           string `json:"uuid,omitempty"`
 	Version        int    `json:"version,omitempty"`

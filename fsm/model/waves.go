@@ -58,11 +58,14 @@ func (w Waves) Validate() error {
 	if d := w.SoakTime(); w.Soak != "" && (d < time.Second || d > maxSoak || len(w.Soak) > 20) {
 		return Errorf(Invalid, "soak is %.40q: give a duration from 1s to 24h, like 10m", w.Soak)
 	}
-	if w.Check != "" && (strings.TrimSpace(w.Check) == "" || len(w.Check) > maxCheck || strings.ContainsFunc(w.Check, unicode.IsControl) || !utf8.ValidString(w.Check)) {
-		return Errorf(Invalid, "check: give a shell command of one line and at most %d bytes, like curl -fsS localhost/health", maxCheck)
+	if w.Check != "" && (strings.TrimSpace(w.Check) == "" || len(w.Check) > maxCheck ||
+		strings.ContainsFunc(w.Check, unicode.IsControl) || !utf8.ValidString(w.Check)) {
+		return Errorf(Invalid,
+			"check: give a shell command of one line and at most %d bytes, like curl -fsS localhost/health", maxCheck)
 	}
 	if w.MaxFailures < 0 {
-		return Errorf(Invalid, "max failures is %d: give the number of failed hosts at which the rollout stops", w.MaxFailures)
+		return Errorf(Invalid,
+			"max failures is %d: give the number of failed hosts at which the rollout stops", w.MaxFailures)
 	}
 	if w.Batch == "" || w.Batch == BatchAll {
 		return nil

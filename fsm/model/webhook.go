@@ -46,7 +46,8 @@ func (w *Webhook) SigningKey() ([]byte, error) {
 	text, ok := strings.CutPrefix(w.SigningSecret, SigningPrefix)
 	key, err := base64.StdEncoding.DecodeString(text)
 	if !ok || err != nil || len(key) < leastSigning || len(key) > mostSigning {
-		return nil, fmt.Errorf("give %s and %d to %d bytes in base64, or leave it out to have one made", SigningPrefix, leastSigning, mostSigning)
+		return nil, fmt.Errorf("give %s and %d to %d bytes in base64, or leave it out to have one made",
+			SigningPrefix, leastSigning, mostSigning)
 	}
 	return key, nil
 }
@@ -65,7 +66,8 @@ func (w *Webhook) Wants(kind string) bool {
 	return false
 }
 
-// Delivery is the row of an event for a webhook, or a notice for a notification channel, until it is delivered or abandoned.
+// Delivery is the row of an event for a webhook, or a notice for a notification channel, until it is delivered or
+// abandoned.
 type Delivery struct {
 	ID       string    `json:"id"` // webhook-id of all attempts
 	OrgID    string    `json:"orgId"`

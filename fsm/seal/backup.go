@@ -14,8 +14,8 @@ import (
 // BackupHead begins every encrypted backup.
 const BackupHead = "age-encryption.org/"
 
-// backupIdentity returns the age key for backups. Its public half is never shown, so only a holder of the cluster key can write a
-// backup that decrypts.
+// backupIdentity returns the age key for backups. Its public half is never shown, so only a holder of the cluster key
+// can write a backup that decrypts.
 func (k *Key) backupIdentity() (*age.X25519Identity, error) {
 	mac := hmac.New(sha256.New, k.raw[:])
 	mac.Write(bind("muster-backup-key-v1"))
@@ -35,8 +35,8 @@ func (k *Key) EncryptBackup(w io.Writer) (io.WriteCloser, error) {
 	return age.Encrypt(w, id.Recipient())
 }
 
-// DecryptBackup returns a reader of what any key of the keyring has encrypted with EncryptBackup. Errors wrap ErrAuth or ErrForm. The
-// reader fails where the backup is truncated or was changed.
+// DecryptBackup returns a reader of what any key of the keyring has encrypted with EncryptBackup. Errors wrap ErrAuth
+// or ErrForm. The reader fails where the backup is truncated or was changed.
 func (r *Keyring) DecryptBackup(from io.Reader) (io.Reader, error) {
 	var ids []age.Identity
 	for _, k := range r.Keys() {

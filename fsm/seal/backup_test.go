@@ -36,7 +36,8 @@ func TestBackupOpensOnlyWholeAndWithItsKey(t *testing.T) {
 	newer := seal.NewKey()
 	clear := bytes.Repeat([]byte("a snapshot "), 20_000)
 	file := encryptedBackup(t, old, clear)
-	if got, err := decryptedBackup(file, newer, old); err != nil || !bytes.Equal(got, clear) || bytes.Contains(file, []byte("a snapshot")) {
+	if got, err := decryptedBackup(file, newer, old); err != nil || !bytes.Equal(got, clear) ||
+		bytes.Contains(file, []byte("a snapshot")) {
 		t.Errorf("%d bytes, %v", len(got), err)
 	}
 	if _, err := decryptedBackup(file, newer); !errors.Is(err, seal.ErrAuth) {

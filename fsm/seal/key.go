@@ -1,5 +1,6 @@
-// Package seal encrypts stored data: rows with the data keys of their domains (an organization, the site, the cluster), and data keys with
-// cluster keys, which are never in the log or a snapshot. It uses no files and no clock. See DESIGN.md.
+// Package seal encrypts stored data: rows with the data keys of their domains (an organization, the site, the cluster),
+// and data keys with cluster keys, which are never in the log or a snapshot. It uses no files and no clock. See
+// DESIGN.md.
 package seal
 
 import (
@@ -32,7 +33,8 @@ type MissingKeyError struct{ ID string }
 
 // Error names the key and where to get it.
 func (e *MissingKeyError) Error() string {
-	return fmt.Sprintf("the cluster key %s is missing here: a member gets it from the others, a restore from --key-file", e.ID)
+	return fmt.Sprintf("the cluster key %s is missing here: a member gets it from the others, a restore from --key-file",
+		e.ID)
 }
 
 // Key is a cluster key. Printed or logged, it shows only its id.

@@ -44,7 +44,10 @@ func (r *Keyring) Get(id string) (*Key, error) {
 }
 
 // Has reports whether the keyring contains a key.
-func (r *Keyring) Has(id string) bool { _, err := r.Get(id); return err == nil }
+func (r *Keyring) Has(id string) bool {
+	_, err := r.Get(id)
+	return err == nil
+}
 
 // Keys returns all keys in the order of their addition.
 func (r *Keyring) Keys() []*Key {
@@ -84,8 +87,8 @@ func (r *Keyring) Text() []byte {
 	return b.Bytes()
 }
 
-// ParseKeyring reads a key file: one key per line, and comments that begin with #. Errors wrap ErrForm; they name the line but do not
-// quote it. A file without a key is an error.
+// ParseKeyring reads a key file: one key per line, and comments that begin with #. Errors wrap ErrForm; they name the
+// line but do not quote it. A file without a key is an error.
 func ParseKeyring(text []byte) (*Keyring, error) {
 	r := &Keyring{}
 	for n, line := range strings.Split(string(text), "\n") {

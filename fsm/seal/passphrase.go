@@ -24,8 +24,8 @@ const (
 // ErrPassphrase is wrapped by errors about an invalid or wrong passphrase. They do not contain it.
 var ErrPassphrase = errors.New("the passphrase")
 
-// Encrypt returns the key file encrypted with a passphrase, in the armored format of age, which `age -d` decrypts too. Errors wrap
-// ErrPassphrase.
+// Encrypt returns the key file encrypted with a passphrase, in the armored format of age, which `age -d` decrypts too.
+// Errors wrap ErrPassphrase.
 func (r *Keyring) Encrypt(passphrase string) ([]byte, error) {
 	if len(passphrase) < MinPassphrase {
 		return nil, fmt.Errorf("%w is too short: at least %d characters", ErrPassphrase, MinPassphrase)
@@ -52,7 +52,8 @@ func (r *Keyring) Encrypt(passphrase string) ([]byte, error) {
 
 // IsEncrypted reports whether a key file is encrypted with a passphrase.
 func IsEncrypted(text []byte) bool {
-	return bytes.HasPrefix(bytes.TrimSpace(text), []byte(armor.Header)) || bytes.HasPrefix(text, []byte("age-encryption.org/"))
+	return bytes.HasPrefix(bytes.TrimSpace(text), []byte(armor.Header)) ||
+		bytes.HasPrefix(text, []byte("age-encryption.org/"))
 }
 
 // DecryptKeyring reads a file written by Encrypt. Errors wrap ErrPassphrase or ErrForm.

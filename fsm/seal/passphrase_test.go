@@ -42,7 +42,8 @@ func TestEncryptedKeyring(t *testing.T) {
 		if got != nil || !errors.Is(err, c.want) {
 			t.Errorf("%s: %v, %v", name, got, err)
 		}
-		if err != nil && ((strings.Contains(err.Error(), c.pass) && c.pass != "") || strings.Contains(err.Error(), ring.Keys()[0].Text())) {
+		if err != nil &&
+			((strings.Contains(err.Error(), c.pass) && c.pass != "") || strings.Contains(err.Error(), ring.Keys()[0].Text())) {
 			t.Errorf("%s: the error tells a secret: %v", name, err)
 		}
 	}

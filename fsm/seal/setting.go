@@ -16,7 +16,8 @@ import (
 	"filippo.io/age"
 )
 
-// A sealed setting is GENERATION.BASE64. The base64 is a file of age with the path of the setting, a zero byte, and the value.
+// A sealed setting is GENERATION.BASE64. The base64 is a file of age with the path of the setting, a zero byte, and the
+// value.
 
 // MaxSetting is the size of the largest value that can be sealed, in bytes.
 const MaxSetting = 64 << 10
@@ -28,7 +29,8 @@ var (
 	ErrOtherPlace = errors.New("it was sealed for another level or key")
 )
 
-// SettingRecipient returns the public key to which settings are sealed, for an organization's secret and a generation of its keys.
+// SettingRecipient returns the public key to which settings are sealed, for an organization's secret and a generation
+// of its keys.
 func SettingRecipient(secret []byte, generation uint64) (string, error) {
 	id, err := settingIdentity(secret, generation)
 	if err != nil {
@@ -47,14 +49,16 @@ func settingIdentity(secret []byte, generation uint64) (*age.X25519Identity, err
 	return id, nil
 }
 
-// SealSetting encrypts the value of the setting at a path below its organization, such as environments/Prod/settings/password.
+// SealSetting encrypts the value of the setting at a path below its organization, such as
+// environments/Prod/settings/password.
 func SealSetting(recipient string, generation uint64, path, value string) (string, error) {
 	to, err := age.ParseX25519Recipient(recipient)
 	if err != nil {
 		return "", fmt.Errorf("read the public key: %w", err)
 	}
 	if len(value) > MaxSetting || !utf8.ValidString(value) {
-		return "", fmt.Errorf("the value must be UTF-8 text of at most %d bytes: encode binary secrets with base64", MaxSetting)
+		return "", fmt.Errorf("the value must be UTF-8 text of at most %d bytes: encode binary secrets with base64",
+			MaxSetting)
 	}
 	var file bytes.Buffer
 	w, err := age.Encrypt(&file, to)
@@ -68,13 +72,15 @@ func SealSetting(recipient string, generation uint64, path, value string) (strin
 	return strconv.FormatUint(generation, 10) + "." + base64.RawURLEncoding.EncodeToString(file.Bytes()), nil
 }
 
-// OpenSetting decrypts what SealSetting has made for a path, with any of an organization's secrets. White space in text does not count.
+// OpenSetting decrypts what SealSetting has made for a path, with any of an organization's secrets. White space in text
+// does not count.
 func OpenSetting(secrets [][]byte, path, text string) (string, error) {
 	number, encoded, _ := strings.Cut(strings.Join(strings.Fields(text), ""), ".")
 	generation, errNumber := strconv.ParseUint(number, 10, 64)
 	file, err := base64.RawURLEncoding.DecodeString(encoded)
 	header, _, _ := bytes.Cut(file, []byte("\n---"))
-	if errNumber != nil || err != nil || len(file) > 2*MaxSetting || bytes.Count(header, []byte("\n-> ")) != 1 { // each recipient would cost work
+	// Each recipient would cost work.
+	if errNumber != nil || err != nil || len(file) > 2*MaxSetting || bytes.Count(header, []byte("\n-> ")) != 1 {
 		return "", ErrNotSealed
 	}
 	var ids []age.Identity

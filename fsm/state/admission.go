@@ -1,7 +1,7 @@
 package state
 
-// Admission is called before something expensive is computed for an organization, such as a file from its template. It waits until the
-// computation may begin, or returns an error. It may be called many times.
+// Admission is called before something expensive is computed for an organization, such as a file from its template. It
+// waits until the computation may begin, or returns an error. It may be called many times.
 type Admission func(orgID string) error
 
 // refused is the panic value for a computation that was not admitted. Attempt and Try turn it into its error.
@@ -20,9 +20,9 @@ func (v *View) WithAdmission(a Admission) *View {
 // SetAdmission sets what the computations of the transaction need to begin.
 func (tx *Tx) SetAdmission(a Admission) { tx.base = tx.base.WithAdmission(a) }
 
-// Admit waits for the admission of something expensive that is computed from r. It panics if that is refused: Unreadable returns the
-// error of the admission then, like that of a row that cannot be read. The leader's duties read without an admission, and do not wait; each
-// reader that the API hands out has one.
+// Admit waits for the admission of something expensive that is computed from r. It panics if that is refused:
+// Unreadable returns the error of the admission then, like that of a row that cannot be read. The leader's duties read
+// without an admission, and do not wait; each reader that the API hands out has one.
 func Admit(r Reader, orgID string) {
 	a := r.admitted()
 	if a == nil {

@@ -46,8 +46,8 @@ func (p Position) Before(q Position) bool {
 	return p.restores < q.restores || (p.restores == q.restores && p.index < q.index)
 }
 
-// Difference says in which rows and ranges two states may differ. It looks up the first dependencies in the change history. Once that
-// has cost as much as collecting all changes, it collects them. It is not safe for concurrent use.
+// Difference says in which rows and ranges two states may differ. It looks up the first dependencies in the change
+// history. Once that has cost as much as collecting all changes, it collects them. It is not safe for concurrent use.
 type Difference struct {
 	st       *Store
 	restores uint64
@@ -143,20 +143,23 @@ func RangeChanged[T any, P rowPtr[T]](d *Difference, rng string) bool {
 // EventCursor lets a duty follow the events from one view to the next. The zero value is before all states.
 type EventCursor struct{ at Position }
 
-// Advance moves the cursor to a view, and calls f with the events on the way. It returns false if they are not known, as in the first
-// call and after a restore: then anything may have changed.
+// Advance moves the cursor to a view, and calls f with the events on the way. It returns false if they are not known,
+// as in the first call and after a restore: then anything may have changed.
 func (c *EventCursor) Advance(v *View, f func(*Event)) bool {
 	from := c.at
 	c.at = v.Position()
 	if from.store != v.st || from.restores != c.at.restores || from.epoch != c.at.epoch {
 		return false
 	}
-	_, _, err := Events(v, Version{Index: from.index, Pos: math.MaxUint32}, math.MaxInt, func(e *Event) bool { f(e); return false })
+	_, _, err := Events(v, Version{Index: from.index, Pos: math.MaxUint32}, math.MaxInt, func(e *Event) bool {
+		f(e)
+		return false
+	})
 	return err == nil
 }
 
-// Committed returns the view that a reader is based on: without the writes of a transaction, and without causing conflicts. It
-// returns nil for a Static.
+// Committed returns the view that a reader is based on: without the writes of a transaction, and without causing
+// conflicts. It returns nil for a Static.
 func Committed(r Reader) *View {
 	switch r := r.(type) {
 	case *View:

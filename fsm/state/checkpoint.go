@@ -32,7 +32,8 @@ const (
 	tagLeftRange  byte = 12 // key of a tombstone in the tree of members
 )
 
-// Checkpoint is the state at one raft index, to be saved on this node. Saving it takes time for the rows in memory only.
+// Checkpoint is the state at one raft index, to be saved on this node. Saving it takes time for the rows in memory
+// only.
 type Checkpoint struct {
 	sn      *Snapshot
 	stored  map[string]int64
@@ -45,8 +46,11 @@ func (s *Store) Checkpoint() *Checkpoint {
 	s.historyMu.RLock()
 	defer s.historyMu.RUnlock()
 	s.flusher.holds.Add(1)
-	return &Checkpoint{sn: &Snapshot{st: s, pub: s.pub.Load(), history: s.history.clone()}, stored: s.usage.clone(),
-		release: sync.OnceFunc(func() { s.flusher.holds.Add(-1) })}
+	return &Checkpoint{
+		sn:      &Snapshot{st: s, pub: s.pub.Load(), history: s.history.clone()},
+		stored:  s.usage.clone(),
+		release: sync.OnceFunc(func() { s.flusher.holds.Add(-1) }),
+	}
 }
 
 // Info describes the checkpoint, except for the number of rows.
@@ -58,9 +62,9 @@ func (c *Checkpoint) Release() {
 	c.stored = nil
 }
 
-// Save creates a directory with the checkpoint, syncs it, and releases the checkpoint. The directory needs nothing else,
-// and its files never change. It shares files with the store if both are on one file system. After an error there is no
-// new directory.
+// Save creates a directory with the checkpoint, syncs it, and releases the checkpoint. The directory needs nothing
+// else, and its files never change. It shares files with the store if both are on one file system. After an error there
+// is no new directory.
 func (c *Checkpoint) Save(dir string) error {
 	defer c.Release()
 	if c.stored == nil {
@@ -172,7 +176,13 @@ func (s *Store) Load(dir string) error {
 func (s *Store) load(dir string) error {
 	b := s.newBuilder()
 	writes := uint64(0)
-	l := &loader{maxSchema: s.maxSchema, row: func(rec *record) error { b.insert(rec); return nil }}
+	l := &loader{
+		maxSchema: s.maxSchema,
+		row: func(rec *record) error {
+			b.insert(rec)
+			return nil
+		},
+	}
 	files, err := readCheckpoint(l, dir, func(tag byte, payload []byte, _ []checkpointFile) (err error) {
 		d := decoder{}
 		switch tag {
@@ -211,7 +221,9 @@ func (s *Store) load(dir string) error {
 
 // readCheckpoint reads the memoryFile of a checkpoint, and returns the files of the database. It calls f with all other
 // records, and the files that precede them.
-func readCheckpoint(l *loader, dir string, f func(tag byte, payload []byte, files []checkpointFile) error) (files []checkpointFile, err error) {
+func readCheckpoint(
+	l *loader, dir string, f func(tag byte, payload []byte, files []checkpointFile) error,
+) (files []checkpointFile, err error) {
 	r, err := os.Open(filepath.Join(dir, memoryFile))
 	if err != nil {
 		return nil, damagedFile(err)
@@ -229,11 +241,13 @@ func readCheckpoint(l *loader, dir string, f func(tag byte, payload []byte, file
 }
 
 // WriteCheckpoint writes the snapshot of the state that a checkpoint holds, exactly as Snapshot.Write would have. It
-// needs little memory and never changes the directory. As it reads all rows and ranges, it also verifies the checkpoint:
-// the error for damage wraps ErrDecode.
+// needs little memory and never changes the directory. As it reads all rows and ranges, it also verifies the
+// checkpoint: the error for damage wraps ErrDecode.
 func WriteCheckpoint(w io.Writer, engine Engine, dir string) error {
 	all := &databases{engine: engine, log: slog.New(slog.DiscardHandler)}
-	err := writeRecords(w, snapMagic, func(out *recordWriter) error { return (&exporter{all: all, dir: dir, out: out}).run() })
+	err := writeRecords(w, snapMagic, func(out *recordWriter) error {
+		return (&exporter{all: all, dir: dir, out: out}).run()
+	})
 	err = errors.Join(err, all.close())
 	if all.failed() != nil {
 		return fmt.Errorf("%w the checkpoint %s: %w", ErrDecode, dir, all.failed())
@@ -288,7 +302,8 @@ func (x *exporter) open(files []checkpointFile) error {
 		return err
 	}
 	x.disk = newCursor(v, diskRow, nil, decodeDiskRow)
-	_, err = newCursor(v, diskMember, nil, func(_, _ []byte) (string, error) { return "", nil }).merge(entry[string]{}, func(string) bool { return true })
+	_, err = newCursor(v, diskMember, nil, func(_, _ []byte) (string, error) { return "", nil }).merge(entry[string]{},
+		func(string) bool { return true })
 	return err
 }
 

@@ -10,8 +10,8 @@ import (
 	"path/filepath"
 )
 
-// CheckpointBytes returns the size of what a checkpoint does not share with its store. It returns false for a directory that
-// is no checkpoint, and verifies nothing.
+// CheckpointBytes returns the size of what a checkpoint does not share with its store. It returns false for a directory
+// that is no checkpoint, and verifies nothing.
 func CheckpointBytes(dir string) (int64, bool) {
 	info, err := os.Stat(filepath.Join(dir, memoryFile))
 	if err != nil {
@@ -101,7 +101,9 @@ func (ds *databases) openFiles(dir string, files []checkpointFile) (*diskView, e
 			return nil, damagedFile(err)
 		}
 		if result != want {
-			return nil, fmt.Errorf("%w a checkpoint: its file %s is damaged: size or checksum have changed (%d bytes were written, it has %d)", ErrDecode, want.name, want.size, result.size)
+			return nil, fmt.Errorf(
+				"%w a checkpoint: its file %s is damaged: size or checksum have changed (%d bytes were written, it has %d)",
+				ErrDecode, want.name, want.size, result.size)
 		}
 	}
 	if ds.dir == "" {

@@ -31,7 +31,8 @@ func (c *Commit) EncodedSize() int {
 		size += 1 + len(w.Table) + len(w.Key) + len(w.Value) + 16 + stringsSize(w.Ranges)
 	}
 	for i := range c.Events {
-		size += len(c.Events[i].Org) + len(c.Events[i].Object) + len(c.Events[i].Note) + len(c.Events[i].Kind) + len(c.Events[i].Path) + 16
+		size += len(c.Events[i].Org) + len(c.Events[i].Object) + len(c.Events[i].Note) +
+			len(c.Events[i].Kind) + len(c.Events[i].Path) + 16
 	}
 	for i := range c.Appends {
 		size += c.Appends[i].size()
@@ -125,7 +126,14 @@ func DecodeCommit(data []byte) (*Commit, error) {
 		if flags&^(flagDelete|flagCreate) != 0 {
 			d.fail("unknown flags of a write")
 		}
-		return Write{Table: d.text(), Key: d.text(), Ranges: d.texts(), Delete: flags&flagDelete != 0, Create: flags&flagCreate != 0, Value: d.data()}
+		return Write{
+			Table:  d.text(),
+			Key:    d.text(),
+			Ranges: d.texts(),
+			Delete: flags&flagDelete != 0,
+			Create: flags&flagCreate != 0,
+			Value:  d.data(),
+		}
 	})
 	c.Events = decodeList(&d, 3, func() WriteEvent {
 		write := d.uvarint()

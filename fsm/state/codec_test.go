@@ -28,7 +28,13 @@ func randomCommit(r *rand.Rand) *state.Commit {
 		}
 		return out
 	}
-	c := &state.Commit{Base: r.Uint64(), Epoch: r.Uint64() >> r.IntN(64), Term: r.Uint64() >> r.IntN(64), Schema: 1 + r.Uint32N(3), Actor: text()}
+	c := &state.Commit{
+		Base:   r.Uint64(),
+		Epoch:  r.Uint64() >> r.IntN(64),
+		Term:   r.Uint64() >> r.IntN(64),
+		Schema: 1 + r.Uint32N(3),
+		Actor:  text(),
+	}
 	binary.BigEndian.PutUint64(c.ID[:], r.Uint64())
 	for range r.IntN(5) {
 		c.Reads = append(c.Reads, state.Read{Kind: state.ReadKind(1 + r.IntN(4)), Table: text(), Name: text()})
@@ -69,7 +75,11 @@ func TestCommitRoundTrip(t *testing.T) {
 }
 
 func TestDecodedCommitDoesNotShareInput(t *testing.T) {
-	data := (&state.Commit{Schema: 1, Actor: "me", Writes: []state.Write{{Table: "t", Key: "k", Value: []byte("value")}}}).Encode(nil)
+	data := (&state.Commit{
+		Schema: 1,
+		Actor:  "me",
+		Writes: []state.Write{{Table: "t", Key: "k", Value: []byte("value")}},
+	}).Encode(nil)
 	c, err := state.DecodeCommit(data)
 	if err != nil {
 		t.Fatal(err)

@@ -161,7 +161,10 @@ func (c *collection) isStale(ctx context.Context, s *sweep, key string) (bool, e
 		return true, nil
 	}
 	hasChunks := false
-	err = c.scan.rows(ctx, tableChunks+sep+key+"/", func(*record) error { hasChunks = true; return nil })
+	err = c.scan.rows(ctx, tableChunks+sep+key+"/", func(*record) error {
+		hasChunks = true
+		return nil
+	})
 	return !hasChunks, err
 }
 
@@ -234,7 +237,10 @@ func (c *collection) flush(ctx context.Context) error {
 	}
 	deleted := 0
 	if len(c.remove) > 0 {
-		if err := c.u.Update(ctx, func(tx *Tx) error { deleted = deleteGarbage(tx, c.remove, c.age); return nil }); err != nil {
+		if err := c.u.Update(ctx, func(tx *Tx) error {
+			deleted = deleteGarbage(tx, c.remove, c.age)
+			return nil
+		}); err != nil {
 			return fmt.Errorf("delete unreferenced contents: %w", err)
 		}
 		c.done.Deleted += deleted

@@ -105,7 +105,11 @@ func TestUnreferencedContentsAreDeleted(t *testing.T) {
 	if !k.has(named) || !k.has(early) || k.has(unused) {
 		t.Errorf("exists: named %v, early %v, unused %v", k.has(named), k.has(early), k.has(unused))
 	}
-	update(t, k.DB, func(tx *state.Tx) error { state.Delete[note](tx, "i1"); state.Delete[note](tx, "i2"); return nil })
+	update(t, k.DB, func(tx *state.Tx) error {
+		state.Delete[note](tx, "i1")
+		state.Delete[note](tx, "i2")
+		return nil
+	})
 	k.later(time.Hour)
 	k.later(keepFor + time.Hour)
 	if k.rows() != 0 {
@@ -260,7 +264,10 @@ func TestListKeepsItsContents(t *testing.T) {
 	if !k.has(list) || !k.has(one) || k.has(other) {
 		t.Errorf("exists: list %v, its content %v, another %v", k.has(list), k.has(one), k.has(other))
 	}
-	update(t, k.DB, func(tx *state.Tx) error { state.Delete[note](tx, "i1"); return nil })
+	update(t, k.DB, func(tx *state.Tx) error {
+		state.Delete[note](tx, "i1")
+		return nil
+	})
 	k.later(time.Hour)
 	k.later(keepFor + time.Hour)
 	if k.has(list) || k.has(one) {
@@ -297,7 +304,8 @@ func TestStaleTransactionKeepsNothingDeleted(t *testing.T) {
 	}
 }
 
-// TestCollectionInSeveralSweeps has more contents than one sweep covers, so lists and their contents are in different sweeps.
+// TestCollectionInSeveralSweeps has more contents than one sweep covers, so lists and their contents are in different
+// sweeps.
 func TestCollectionInSeveralSweeps(t *testing.T) {
 	o := diskOptions(t, 4<<10)
 	o.Tables = statetest.Tables(t, noteTable())
@@ -332,7 +340,9 @@ func TestCollectionInSeveralSweeps(t *testing.T) {
 		}
 		k.now = k.now.Add(keepFor + time.Hour)
 	}
-	if cost := k.Measure(func() { collect(state.Collected{Marked: len(lost)}) }); cost.Reads[(*note)(nil).Table()] < 30*90/16 {
+	if cost := k.Measure(func() {
+		collect(state.Collected{Marked: len(lost)})
+	}); cost.Reads[(*note)(nil).Table()] < 30*90/16 {
 		t.Errorf("too few sweeps for 90 contents that are no lists: %+v", cost)
 	}
 	k.reference("late", lost[0])

@@ -47,15 +47,21 @@ var changes = map[string]func(tx *state.Tx) error{
 		return state.Put(tx, i)
 	},
 	"create member": func(tx *state.Tx) error { return state.Put(tx, &item{ID: "new", Env: "e", Name: "new"}) },
-	"delete member": func(tx *state.Tx) error { state.Delete[item](tx, "in"); return nil },
+	"delete member": func(tx *state.Tx) error {
+		state.Delete[item](tx, "in")
+		return nil
+	},
 	"move member": func(tx *state.Tx) error {
 		i, _ := state.Edit[item](tx, "in")
 		i.Env = "other"
 		return state.Put(tx, i)
 	},
-	"edit parent":   func(tx *state.Tx) error { return state.Put(tx, &env{ID: "e", Note: "edited"}) },
-	"delete parent": func(tx *state.Tx) error { state.Delete[env](tx, "e"); return nil },
-	"elsewhere":     func(tx *state.Tx) error { return state.Put(tx, &item{ID: "far", Env: "other", Name: "far"}) },
+	"edit parent": func(tx *state.Tx) error { return state.Put(tx, &env{ID: "e", Note: "edited"}) },
+	"delete parent": func(tx *state.Tx) error {
+		state.Delete[env](tx, "e")
+		return nil
+	},
+	"elsewhere": func(tx *state.Tx) error { return state.Put(tx, &item{ID: "far", Env: "other", Name: "far"}) },
 }
 
 // TestConflicts checks the table in DESIGN.md: which read conflicts with which change.
@@ -66,16 +72,28 @@ func TestConflicts(t *testing.T) {
 	}{
 		"row": {func(tx *state.Tx) { state.Get[item](tx, "in") },
 			[]string{"edit member", "rename member", "delete member", "move member"}},
-		"absent row":  {func(tx *state.Tx) { state.Get[item](tx, "new") }, []string{"create member"}},
-		"version":     {func(tx *state.Tx) { state.VersionOf[env](tx, "e") }, []string{"edit parent", "delete parent"}},
-		"members":     {func(tx *state.Tx) { state.Keys[item](tx, "env/e") }, []string{"create member", "delete member", "move member"}},
-		"content":     {func(tx *state.Tx) { state.List[item](tx, "env/e") }, []string{"edit member", "rename member", "create member", "delete member", "move member"}},
-		"free name":   {func(tx *state.Tx) { state.Find[item](tx, "name/e/new") }, []string{"create member"}},
-		"taken name":  {func(tx *state.Tx) { state.Find[item](tx, "name/e/in") }, []string{"edit member", "rename member", "delete member", "move member"}},
-		"parent":      {func(tx *state.Tx) { _ = state.Put(tx, &item{ID: "child", Env: "e", Name: "child"}) }, []string{"delete parent"}},
-		"own write":   {func(tx *state.Tx) { _ = state.Put(tx, &item{ID: "in", Env: "other"}) }, []string{"edit member", "rename member", "delete member", "move member"}},
-		"own create":  {func(tx *state.Tx) { _ = state.Put(tx, &item{ID: "new", Env: "other"}) }, []string{"create member"}},
-		"own delete":  {func(tx *state.Tx) { state.Delete[item](tx, "in") }, []string{"edit member", "rename member", "delete member", "move member"}},
+		"absent row": {func(tx *state.Tx) { state.Get[item](tx, "new") }, []string{"create member"}},
+		"version":    {func(tx *state.Tx) { state.VersionOf[env](tx, "e") }, []string{"edit parent", "delete parent"}},
+		"members": {func(tx *state.Tx) {
+			state.Keys[item](tx, "env/e")
+		}, []string{"create member", "delete member", "move member"}},
+		"content": {func(tx *state.Tx) {
+			state.List[item](tx, "env/e")
+		}, []string{"edit member", "rename member", "create member", "delete member", "move member"}},
+		"free name": {func(tx *state.Tx) { state.Find[item](tx, "name/e/new") }, []string{"create member"}},
+		"taken name": {func(tx *state.Tx) {
+			state.Find[item](tx, "name/e/in")
+		}, []string{"edit member", "rename member", "delete member", "move member"}},
+		"parent": {func(tx *state.Tx) {
+			_ = state.Put(tx, &item{ID: "child", Env: "e", Name: "child"})
+		}, []string{"delete parent"}},
+		"own write": {func(tx *state.Tx) {
+			_ = state.Put(tx, &item{ID: "in", Env: "other"})
+		}, []string{"edit member", "rename member", "delete member", "move member"}},
+		"own create": {func(tx *state.Tx) { _ = state.Put(tx, &item{ID: "new", Env: "other"}) }, []string{"create member"}},
+		"own delete": {func(tx *state.Tx) {
+			state.Delete[item](tx, "in")
+		}, []string{"edit member", "rename member", "delete member", "move member"}},
 		"delete none": {func(tx *state.Tx) { state.Delete[item](tx, "new") }, []string{"create member"}},
 		"put, delete": {func(tx *state.Tx) {
 			_ = state.Put(tx, &item{ID: "new", Env: "other"})
@@ -287,7 +305,10 @@ func TestUpdateEndsWithItsContext(t *testing.T) {
 func TestUnreadableRowIsInternalError(t *testing.T) {
 	db := newDB(t)
 	putAhead(t, db, &wrongItem{ID: "1", Count: "many"})
-	err := db.Update(t.Context(), func(tx *state.Tx) error { state.Get[item](tx, "1"); return nil })
+	err := db.Update(t.Context(), func(tx *state.Tx) error {
+		state.Get[item](tx, "1")
+		return nil
+	})
 	if model.CodeOf(err) != model.Internal || !strings.Contains(err.Error(), `items "1"`) {
 		t.Errorf("error %v", err)
 	}
@@ -308,7 +329,8 @@ func (*wrongItem) Parent() (string, string) { return "", "" }
 // Each list that was read must be a prefix of the final one, and all reads must agree on one order of the transactions.
 func TestListAppend(t *testing.T) {
 	db := newDB(t)
-	put(t, db, &item{ID: "a", Env: "e", Name: "a"}, &item{ID: "b", Env: "e", Name: "b"}, &item{ID: "c", Env: "e", Name: "c"})
+	put(t, db, &item{ID: "a", Env: "e", Name: "a"}, &item{ID: "b", Env: "e", Name: "b"},
+		&item{ID: "c", Env: "e", Name: "c"})
 	type seen struct {
 		id    string
 		lists map[string][]string

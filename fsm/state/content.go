@@ -52,7 +52,8 @@ func decodeHead(b []byte) (contentHead, error) {
 		return contentHead{}, err
 	}
 	if h.size > MaxContent || h.chunks > MaxContent/chunkSize+2 || len(h.digest) != digestLen {
-		return contentHead{}, fmt.Errorf("%w: a content of %d bytes in %d chunks with the digest %q", ErrDecode, h.size, h.chunks, h.digest)
+		return contentHead{}, fmt.Errorf("%w: a content of %d bytes in %d chunks with the digest %q",
+			ErrDecode, h.size, h.chunks, h.digest)
 	}
 	return h, nil
 }
@@ -109,8 +110,8 @@ func PutContent(tx *Tx, domain string, content []byte) (digest string, err error
 	return putContent(tx, domain, content, 0)
 }
 
-// PutList is PutContent for a content that names other contents of its domain by their digests. They are kept as long as
-// the list is.
+// PutList is PutContent for a content that names other contents of its domain by their digests. They are kept as long
+// as the list is.
 func PutList(tx *Tx, domain string, content []byte) (digest string, err error) {
 	return putContent(tx, domain, content, 1)
 }
@@ -194,7 +195,8 @@ func storeContents(ctx context.Context, u Updater, contents []newContent) error 
 		err := u.Update(ctx, func(tx *Tx) error {
 			for _, c := range batch {
 				var err error
-				if c.key, err = tx.newContentKey(c.domain, c.head.digest); err != nil { // the first transaction may have made the domain's keys
+				// The first transaction may have made the domain's keys.
+				if c.key, err = tx.newContentKey(c.domain, c.head.digest); err != nil {
 					return err
 				}
 				if tx.exists(tableContents, c.key) {
@@ -273,7 +275,8 @@ func upload(ctx context.Context, u Updater, c newContent) error {
 		keepContent(tx, c.key+"/"+head.nonce)
 		for n := range head.chunks { // the collection may have deleted chunks of a slow upload
 			if !tx.exists(tableChunks, head.chunkKey(c.key, n)) {
-				return model.Errorf(model.Conflict, "the upload took too long, and parts of it were deleted: send the content again")
+				return model.Errorf(model.Conflict,
+					"the upload took too long, and parts of it were deleted: send the content again")
 			}
 		}
 		return putFor(tx, c.domain, tableContents, c.key, head.encode())

@@ -114,7 +114,10 @@ func TestContentsAreEncryptedPerOrganization(t *testing.T) {
 	// After a rotation everything is encrypted again, under the same names.
 	do(t, db, func(tx *state.Tx) error { return state.RotateDataKey(tx, "acme") })
 	for rows := stale(t, db.Local()); len(rows) > 0; rows = stale(t, db.Local()) {
-		do(t, db, func(tx *state.Tx) error { _, err := state.Reseal(tx, rows); return err })
+		do(t, db, func(tx *state.Tx) error {
+			_, err := state.Reseal(tx, rows)
+			return err
+		})
 	}
 	v := db.Local()
 	do(t, db, func(tx *state.Tx) error { return state.DeleteOldDataKeys(tx, v, "acme") })
@@ -127,7 +130,11 @@ func TestContentsAreEncryptedPerOrganization(t *testing.T) {
 	}
 
 	// Contents of an organization without keys are deleted.
-	do(t, db, func(tx *state.Tx) error { state.DeleteDataKeys(tx, "acme"); state.Delete[note](tx, "1"); return nil })
+	do(t, db, func(tx *state.Tx) error {
+		state.DeleteDataKeys(tx, "acme")
+		state.Delete[note](tx, "1")
+		return nil
+	})
 	collect(t, db)
 	collect(t, db)
 	if rows := contentRows(t, db.Local()); len(rows) > 0 {
@@ -142,7 +149,10 @@ func TestContentsAfterRotationAndRestore(t *testing.T) {
 	next := seal.NewKey()
 	ring.Add(next)
 	do(t, db, func(tx *state.Tx) error { return state.PutClusterKeys(tx, state.ClusterKeys{Active: next.ID()}) })
-	do(t, db, func(tx *state.Tx) error { _, err := state.RewrapDataKeys(tx, "acme"); return err })
+	do(t, db, func(tx *state.Tx) error {
+		_, err := state.RewrapDataKeys(tx, "acme")
+		return err
+	})
 	if ids := state.ClusterKeyIDs(db.Local()); !slices.Equal(ids, []string{next.ID()}) {
 		t.Errorf("the state names the cluster keys %v", ids)
 	}

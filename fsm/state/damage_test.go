@@ -17,7 +17,8 @@ import (
 	"github.com/muster-hq/muster/fsm/state/statetest"
 )
 
-// flushedTwice returns a store with 200 jobs on disk and some in its buffer, and a channel with the error that stops it.
+// flushedTwice returns a store with 200 jobs on disk and some in its buffer, and a channel with the error that stops
+// it.
 func flushedTwice(t testing.TB) (*statetest.DB, state.Options, <-chan error) {
 	o := diskOptions(t, 0)
 	fatal := make(chan error, 1)
@@ -28,7 +29,10 @@ func flushedTwice(t testing.TB) (*statetest.DB, state.Options, <-chan error) {
 		db.Store().FlushForTest()
 	}
 	putJobs(t, db, 200, 205, 100)
-	must(t, db.Inject(func(tx *state.Tx) error { state.Delete[job](tx, "000150"); return nil }))
+	must(t, db.Inject(func(tx *state.Tx) error {
+		state.Delete[job](tx, "000150")
+		return nil
+	}))
 	return db, o, fatal
 }
 
@@ -49,7 +53,10 @@ func overwrite(t testing.TB, path string, change func(b []byte) []byte) {
 	must(t, os.WriteFile(path, change(b), 0o600))
 }
 
-func flipMiddle(b []byte) []byte { b[len(b)/2] ^= 1; return b }
+func flipMiddle(b []byte) []byte {
+	b[len(b)/2] ^= 1
+	return b
+}
 
 func mustHaveStopped(t *testing.T, fatal <-chan error) {
 	t.Helper()
@@ -65,7 +72,11 @@ func TestDamagedCheckpointIsRefused(t *testing.T) {
 	o.Fatal = func(err error) { t.Errorf("the node must stop: %v", err) }
 	st := openStore(t, o)
 	for _, path := range glob(t, good, "*") {
-		for how, change := range map[string]func([]byte) []byte{"missing": nil, "cut": func(b []byte) []byte { return b[:len(b)-1] }, "flipped": flipMiddle} {
+		for how, change := range map[string]func([]byte) []byte{
+			"missing": nil,
+			"cut":     func(b []byte) []byte { return b[:len(b)-1] },
+			"flipped": flipMiddle,
+		} {
 			if info, err := os.Stat(path); err == nil && info.Size() == 0 && change != nil {
 				continue
 			}
@@ -80,7 +91,8 @@ func TestDamagedCheckpointIsRefused(t *testing.T) {
 			var b bytes.Buffer
 			err := state.WriteCheckpoint(&b, disk.Pebble{}, dir)
 			inBlock := how == "flipped" && disk.Pebble{}.IsData(name)
-			if unread := inBlock && err == nil && bytes.Equal(b.Bytes(), db.Save(t)); !unread && !errors.Is(err, state.ErrDecode) {
+			if unread := inBlock && err == nil && bytes.Equal(b.Bytes(), db.Save(t)); !unread &&
+				!errors.Is(err, state.ErrDecode) {
 				t.Errorf("%s %s: written as a snapshot: %v", name, how, err)
 			}
 			if _, refused := state.Inspect(&b, nil); err != nil && refused == nil {
@@ -112,19 +124,29 @@ func TestFileOfCheckpointIsNoSnapshot(t *testing.T) {
 func TestDamagedRowStopsNodeAndIsNeverAbsent(t *testing.T) {
 	for name, read := range map[string]func(*statetest.DB) error{
 		"row": func(db *statetest.DB) error {
-			err := db.Inject(func(tx *state.Tx) error { state.Get[job](tx, "000001"); return nil })
+			err := db.Inject(func(tx *state.Tx) error {
+				state.Get[job](tx, "000001")
+				return nil
+			})
 			if me, ok := errors.AsType[*model.Error](err); !ok || me.Code != model.Unavailable {
 				t.Errorf("the client is not sent to another node: %v", err)
 			}
 			return err
 		},
 		"range": func(db *statetest.DB) error {
-			return db.Inject(func(tx *state.Tx) error { state.Keys[job](tx, "all"); return nil })
+			return db.Inject(func(tx *state.Tx) error {
+				state.Keys[job](tx, "all")
+				return nil
+			})
 		},
 		"snapshot": func(db *statetest.DB) error { return db.Store().Snapshot().Write(io.Discard) },
 		"commit": func(db *statetest.DB) error {
 			v := db.Local()
-			_, err := db.Propose(t.Context(), &state.Commit{Base: v.Index(), Epoch: v.Epoch(), Writes: []state.Write{{Table: "jobs", Key: "000001", Delete: true}}})
+			_, err := db.Propose(t.Context(), &state.Commit{
+				Base:   v.Index(),
+				Epoch:  v.Epoch(),
+				Writes: []state.Write{{Table: "jobs", Key: "000001", Delete: true}},
+			})
 			return err
 		},
 	} {
@@ -132,7 +154,10 @@ func TestDamagedRowStopsNodeAndIsNeverAbsent(t *testing.T) {
 			db, o, fatal := flushedTwice(t)
 			dir := saveCheckpoint(t, db.Store())
 			for _, path := range glob(t, dir, "*.sst") {
-				overwrite(t, path, func(b []byte) []byte { b[10] ^= 1; return b })
+				overwrite(t, path, func(b []byte) []byte {
+					b[10] ^= 1
+					return b
+				})
 			}
 			must(t, db.Store().Load(dir)) // with empty caches
 			if err := read(db); !errors.Is(err, state.ErrStorage) {
@@ -166,7 +191,9 @@ func TestCheckpointOfDamagedDirectoryStopsNode(t *testing.T) {
 				must(t, os.Truncate(path, 0))
 			}
 		},
-		"a file is missing": func(t *testing.T, _ *statetest.DB, dir string) { must(t, os.Remove(glob(t, dir, "*", "*.sst")[0])) },
+		"a file is missing": func(t *testing.T, _ *statetest.DB, dir string) {
+			must(t, os.Remove(glob(t, dir, "*", "*.sst")[0]))
+		},
 		"a file is cut": func(t *testing.T, _ *statetest.DB, dir string) {
 			must(t, os.Truncate(glob(t, dir, "*", "*.sst")[1], 100))
 		},
@@ -196,7 +223,8 @@ func TestRowsStayInMemoryWhileTheDiskFails(t *testing.T) {
 	putJobs(t, db, 0, 200, 100)
 	db.Store().WaitForFlushForTest()
 	before := db.Save(t)
-	if err := db.Store().Restore(bytes.NewReader(before)); !errors.Is(err, state.ErrStorage) || errors.Is(err, state.ErrDecode) {
+	if err := db.Store().Restore(bytes.NewReader(before)); !errors.Is(err, state.ErrStorage) ||
+		errors.Is(err, state.ErrDecode) {
 		t.Errorf("restore: %v", err)
 	}
 	if len(fatal) > 0 || db.Store().Buffered() < buffer || !bytes.Equal(db.Save(t), before) {
@@ -242,7 +270,10 @@ func FuzzLoad(f *testing.F) {
 	f.Add(good[:len(good)/2])
 	f.Fuzz(func(t *testing.T, data []byte) {
 		must(t, os.WriteFile(path, data, 0o600))
-		for _, err := range []error{openStore(t, state.Options{Engine: disk.Pebble{}}).Load(dir), state.WriteCheckpoint(io.Discard, disk.Pebble{}, dir)} {
+		for _, err := range []error{
+			openStore(t, state.Options{Engine: disk.Pebble{}}).Load(dir),
+			state.WriteCheckpoint(io.Discard, disk.Pebble{}, dir),
+		} {
 			if err != nil && !errors.Is(err, state.ErrDecode) {
 				t.Errorf("the error does not say that the input is damaged: %v", err)
 			}

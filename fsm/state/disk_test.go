@@ -53,8 +53,14 @@ func jobTables(t testing.TB, open ...string) *state.Tables {
 func diskOptions(t testing.TB, buffer int) state.Options {
 	keys := &seal.Keyring{}
 	keys.Add(seal.NewKey())
-	return state.Options{Tables: jobTables(t, "open"), Keys: keys, Engine: disk.Pebble{}, Dir: filepath.Join(t.TempDir(), "rows"), BufferBytes: buffer,
-		Fatal: func(err error) { t.Errorf("the node must stop: %v", err) }}
+	return state.Options{
+		Tables:      jobTables(t, "open"),
+		Keys:        keys,
+		Engine:      disk.Pebble{},
+		Dir:         filepath.Join(t.TempDir(), "rows"),
+		BufferBytes: buffer,
+		Fatal:       func(err error) { t.Errorf("the node must stop: %v", err) },
+	}
 }
 
 func must(t testing.TB, err error) {
@@ -78,7 +84,12 @@ func putJobs(t testing.TB, db *statetest.DB, first, end, size int) {
 	for ; first < end; first += 50 {
 		must(t, db.Inject(func(tx *state.Tx) error {
 			for n := first; n < min(first+50, end); n++ {
-				if err := state.Put(tx, &job{ID: fmt.Sprintf("%06d", n), Org: "a", Done: true, Text: strings.Repeat("x", size)}); err != nil {
+				if err := state.Put(tx, &job{
+					ID:   fmt.Sprintf("%06d", n),
+					Org:  "a",
+					Done: true,
+					Text: strings.Repeat("x", size),
+				}); err != nil {
 					return err
 				}
 			}
@@ -152,7 +163,10 @@ func readAll(v *state.View) string {
 		content, _ := state.Content(v, "a", state.Digest([]byte(id)))
 		fmt.Fprintln(&b, j, content)
 	}
-	state.ReadLog(v, "log", state.LogRange{}, func(l state.LogRecord) bool { fmt.Fprintln(&b, l.Seq, len(l.Data)); return true })
+	state.ReadLog(v, "log", state.LogRange{}, func(l state.LogRecord) bool {
+		fmt.Fprintln(&b, l.Seq, len(l.Data))
+		return true
+	})
 	fmt.Fprintln(&b, state.CountStoredBytes(v))
 	return b.String()
 }
@@ -253,7 +267,13 @@ func TestStoreOnDiskEqualsStoreInMemory(t *testing.T) {
 	t.Log("seed", seed)
 	r := rand.New(rand.NewPCG(seed, 3))
 	o := diskOptions(t, 40<<10)
-	w := &twins{t: t, r: r, o: o, memory: statetest.NewOptions(t, state.Options{Tables: o.Tables, Keys: o.Keys}), disk: openStore(t, o)}
+	w := &twins{
+		t:      t,
+		r:      r,
+		o:      o,
+		memory: statetest.NewOptions(t, state.Options{Tables: o.Tables, Keys: o.Keys}),
+		disk:   openStore(t, o),
+	}
 	must(t, w.disk.Restore(bytes.NewReader(w.memory.Save(t))))
 	var waiting []*state.Commit
 	outcomes := map[state.Outcome]int{}
@@ -282,7 +302,9 @@ func TestStoreOnDiskEqualsStoreInMemory(t *testing.T) {
 			must(t, w.disk.Restore(bytes.NewReader(w.memory.Save(t))))
 			runtime.GC()
 		case n < 17:
-			_, err := new(state.LogCompactor).Compact(t.Context(), w, w.disk.View(), func(string) state.LogRetention { return state.LogRetention{Bytes: 2000} })
+			_, err := new(state.LogCompactor).Compact(t.Context(), w, w.disk.View(), func(string) state.LogRetention {
+				return state.LogRetention{Bytes: 2000}
+			})
 			must(t, err)
 		}
 	}
@@ -360,7 +382,10 @@ func TestOpenWorkIsReadWithoutTheDisk(t *testing.T) {
 	}
 }
 
-func readJobs(tx *state.Tx) error { state.List[job](tx, "all"); return nil }
+func readJobs(tx *state.Tx) error {
+	state.List[job](tx, "all")
+	return nil
+}
 
 func TestRestoreOfEpochFromStoreOnDisk(t *testing.T) {
 	o := diskOptions(t, 20<<10)
@@ -466,7 +491,8 @@ func TestHeapDoesNotGrowWithHistory(t *testing.T) {
 		t.Errorf("restoring has added %d MiB to the heap", grown>>20)
 	}
 	want := randomContent(7, 4<<20)
-	if got, _ := state.Content(st.View(), "a", state.Digest(want)); !bytes.Equal(got, want) || len(state.Keys[job](st.View(), "all")) != 8000 {
+	if got, _ := state.Content(st.View(), "a", state.Digest(want)); !bytes.Equal(got, want) ||
+		len(state.Keys[job](st.View(), "all")) != 8000 {
 		t.Error("the restored store lacks rows")
 	}
 }

@@ -47,7 +47,9 @@ func (v *diskView) row(table, key string) (*record, error) {
 	var rec *record
 	err := v.read(func() (err error) {
 		diskKey := treeKey([]byte{diskRow}, table, key)
-		if failed := v.snapshot.Get(diskKey, func(value []byte) { rec, err = decodeDiskRow(diskKey[1:], value) }); failed != nil {
+		if failed := v.snapshot.Get(diskKey, func(value []byte) {
+			rec, err = decodeDiskRow(diskKey[1:], value)
+		}); failed != nil {
 			return failed
 		}
 		return err
@@ -58,7 +60,8 @@ func (v *diskView) row(table, key string) (*record, error) {
 	if rec == nil || table == tableChunks || table == tableLog { // these are large, and not decoded into objects
 		return rec, nil
 	}
-	if old := cached.rec; old != nil && old.version == rec.version && bytes.Equal(old.value, rec.value) && slices.Equal(old.ranges, rec.ranges) {
+	if old := cached.rec; old != nil && old.version == rec.version && bytes.Equal(old.value, rec.value) &&
+		slices.Equal(old.ranges, rec.ranges) {
 		rec = old // it has the decoded object
 	}
 	v.d.cache.put(cachedRow{rec, v.number})
@@ -96,7 +99,9 @@ type cursor[T comparable] struct {
 }
 
 // newCursor returns a cursor for the keys of a tree that begin with prefix. v may be nil.
-func newCursor[T comparable](v *diskView, kind byte, prefix []byte, decode func(key, value []byte) (T, error)) *cursor[T] {
+func newCursor[T comparable](
+	v *diskView, kind byte, prefix []byte, decode func(key, value []byte) (T, error),
+) *cursor[T] {
 	lower := append([]byte{kind}, prefix...)
 	upper := bytes.Clone(lower)
 	for upper[len(upper)-1] == math.MaxUint8 {
@@ -189,7 +194,8 @@ type cachedRow struct {
 
 func newRowCache() *rowCache {
 	c := &rowCache{}
-	c.rows, _ = simplelru.NewLRU(math.MaxInt, func(_ rowName, r cachedRow) { c.bytes -= r.rec.cost() }) // fails only for a size below 1
+	// fails only for a size below 1
+	c.rows, _ = simplelru.NewLRU(math.MaxInt, func(_ rowName, r cachedRow) { c.bytes -= r.rec.cost() })
 	return c
 }
 

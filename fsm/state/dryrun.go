@@ -74,7 +74,9 @@ func (tx *Tx) CheckSize() error {
 // Created returns the rows of T's table that the transaction creates, sorted by key. Do not change them.
 func Created[T any, P rowPtr[T]](tx *Tx) []*T {
 	var out []*T
-	for _, p := range tx.sorted(func(p *pending) bool { return p.old == nil && p.rec != nil && p.table == P(nil).Table() }) {
+	for _, p := range tx.sorted(func(p *pending) bool {
+		return p.old == nil && p.rec != nil && p.table == P(nil).Table()
+	}) {
 		out = append(out, shared[T](tx, p.rec))
 	}
 	return out

@@ -33,7 +33,8 @@ type Database interface {
 	Snapshot() DatabaseSnapshot
 	// Checkpoint creates a directory with a durable copy of the current state.
 	Checkpoint(dir string) error
-	// Compact rewrites the keys from first to last without the deleted ones, unless their files have more than limit bytes.
+	// Compact rewrites the keys from first to last without the deleted ones, unless their files have more than limit
+	// bytes.
 	Compact(first, last []byte, limit int64) error
 	// Size returns the bytes of the database's files.
 	Size() int64

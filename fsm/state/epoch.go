@@ -58,9 +58,11 @@ func (s *Store) NewEpoch(o EpochOptions) (*Snapshot, error) {
 		own := o.IsClusterRow
 		if pub.schema > now.schema {
 			return nil, model.Errorf(model.Conflict, "the restored state has schema %d, but the cluster has schema %d: "+
-				"update all members, wait until `muster cluster status` shows the new schema, then restore again", pub.schema, now.schema)
+				"update all members, wait until `muster cluster status` shows the new schema, then restore again",
+				pub.schema, now.schema)
 		}
-		o.IsClusterRow = func(table, key string) bool { return table == tableSchema || own(table, key) } // the schema is never lowered
+		// The schema is never lowered.
+		o.IsClusterRow = func(table, key string) bool { return table == tableSchema || own(table, key) }
 		next.index = max(next.index, now.index)
 		next.time = max(next.time, now.time)
 		next.schema = now.schema
@@ -113,8 +115,13 @@ func (t trees) replaceClusterRows(pub *published, o EpochOptions) error {
 		if err != nil {
 			return fmt.Errorf("write row %s %q as JSON: %w", row.Table(), row.Key(), err)
 		}
-		t.replace(nil, &record{table: row.Table(), key: row.Key(), ranges: cleanRanges(row.Ranges()), value: value,
-			version: Version{Index: pub.index, Pos: math.MaxUint32 - uint32(i)}}) // no entry has so many writes
+		t.replace(nil, &record{
+			table:   row.Table(),
+			key:     row.Key(),
+			ranges:  cleanRanges(row.Ranges()),
+			value:   value,
+			version: Version{Index: pub.index, Pos: math.MaxUint32 - uint32(i)},
+		}) // no entry has so many writes
 	}
 	return nil
 }

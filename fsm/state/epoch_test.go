@@ -104,7 +104,9 @@ func TestNewEpochWithoutCurrentState(t *testing.T) {
 	db := statetest.NewOptions(t, state.Options{Tables: tables(t)})
 	put(t, db, &item{ID: "i1", Env: "e1", Name: "a"}, &item{ID: "i2", Env: "e1", Name: "b"})
 	v := db.Local()
-	sn, err := db.Store().NewEpoch(state.EpochOptions{IsClusterRow: func(table, key string) bool { return table == "items" && key == "i2" }})
+	sn, err := db.Store().NewEpoch(state.EpochOptions{
+		IsClusterRow: func(table, key string) bool { return table == "items" && key == "i2" },
+	})
 	if err != nil {
 		t.Fatal(err)
 	}

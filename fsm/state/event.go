@@ -56,8 +56,8 @@ func (tx *Tx) setEvent(def *TableDef, key string, row any) {
 	}
 }
 
-// fitPaths removes the longest paths until the others fit into a number of bytes, so that paths never make a commit too large.
-// The shortest are those of the objects that own the others.
+// fitPaths removes the longest paths until the others fit into a number of bytes, so that paths never make a commit too
+// large. The shortest are those of the objects that own the others.
 func fitPaths(events []WriteEvent, space int) {
 	paths := make([]*string, len(events))
 	for i := range events {
@@ -111,7 +111,8 @@ func Events(v *View, after Version, max int, match func(*Event) bool) (evs []Eve
 	r := &v.pub.ring
 	if after.compare(r.floor) < 0 {
 		return nil, Version{}, model.Errorf(model.Gone,
-			"events after %s are no longer kept: read the objects again, then follow the events after the version of that response", after)
+			"events after %s are no longer kept: read the objects again, then follow the events after the version of "+
+				"that response", after)
 	}
 	i := sort.Search(len(r.list), func(i int) bool { return r.list[i].Version.compare(after) > 0 })
 	for ; i < len(r.list) && len(evs) < max; i++ {
@@ -137,9 +138,16 @@ func EventsEnd(v *View) Version { return Version{Index: v.pub.index, Pos: math.M
 func (b *Batch) addEvents(c *Commit, pos uint32) {
 	for _, n := range c.Events {
 		w := &c.Writes[n.Write]
-		e := Event{Version: Version{Index: b.next.index, Pos: pos + uint32(n.Write)}, Time: time.Unix(0, b.next.time).UTC(),
-			Org: intern(n.Org), Kind: intern(cmp.Or(n.Kind, w.Table+w.verb())), Object: strings.Clone(n.Object), Actor: intern(c.Actor),
-			Note: strings.Clone(n.Note), Path: strings.Clone(n.Path)}
+		e := Event{
+			Version: Version{Index: b.next.index, Pos: pos + uint32(n.Write)},
+			Time:    time.Unix(0, b.next.time).UTC(),
+			Org:     intern(n.Org),
+			Kind:    intern(cmp.Or(n.Kind, w.Table+w.verb())),
+			Object:  strings.Clone(n.Object),
+			Actor:   intern(c.Actor),
+			Note:    strings.Clone(n.Note),
+			Path:    strings.Clone(n.Path),
+		}
 		if n.Object == "" {
 			e.Object = strings.Clone(w.Key)
 		}

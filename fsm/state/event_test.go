@@ -13,7 +13,9 @@ import (
 	"github.com/muster-hq/muster/fsm/state/statetest"
 )
 
-func events(t *testing.T, v *state.View, after state.Version, max int, match func(*state.Event) bool) ([]state.Event, state.Version) {
+func events(
+	t *testing.T, v *state.View, after state.Version, max int, match func(*state.Event) bool,
+) ([]state.Event, state.Version) {
 	t.Helper()
 	evs, next, err := state.Events(v, after, max, match)
 	if err != nil {
@@ -240,7 +242,8 @@ func restored(t *testing.T, from *state.Store, o state.Options) *state.Store {
 func TestWatchOfEventsWakesOnlyTheOrganization(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		db := newDB(t)
-		put(t, db, &item{ID: "1", Env: "e", Name: "n"}, &item{ID: "2", Env: "f", Name: "n"}, &item{ID: "3", Env: "f", Name: "silent"})
+		put(t, db, &item{ID: "1", Env: "e", Name: "n"}, &item{ID: "2", Env: "f", Name: "n"},
+			&item{ID: "3", Env: "f", Name: "silent"})
 		woke := map[string]bool{}
 		done := make(chan string, 4)
 		wait := func(name string, orgs ...string) {

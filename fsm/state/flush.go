@@ -34,7 +34,10 @@ type flusher struct {
 // DiskBytes returns the size of the files with the rows on disk.
 func (s *Store) DiskBytes() (n int64) {
 	if v := s.pub.Load().disk; v != nil {
-		_ = v.d.use(func() error { n = v.d.db.Size(); return nil }) // 0 if it is closed
+		_ = v.d.use(func() error {
+			n = v.d.db.Size()
+			return nil
+		}) // 0 if it is closed
 	}
 	return n
 }
@@ -67,7 +70,8 @@ func (s *Store) Close() error {
 func (s *Store) startFlush() (wait bool) {
 	f := &s.flusher
 	p := s.pub.Load()
-	if f.running == nil && s.databases.dir != "" && !f.closed && p.buffered >= max(f.limit, f.retryAt) && f.holds.Load() == 0 {
+	if f.running == nil && s.databases.dir != "" && !f.closed &&
+		p.buffered >= max(f.limit, f.retryAt) && f.holds.Load() == 0 {
 		f.running = make(chan struct{})
 		go s.flush(p)
 	}
@@ -201,8 +205,8 @@ func (w *writes) write(all *databases, to *diskView) (next *diskView, err error)
 // reclaimRatio is how many bytes reclaim may rewrite to free one.
 const reclaimRatio = 4
 
-// reclaim frees the disk of deleted contents at once if that is cheap. Otherwise only later writes would cause it, and a
-// node with a full disk gets none. buffered is the size of the buffer that w was made of.
+// reclaim frees the disk of deleted contents at once if that is cheap. Otherwise only later writes would cause it, and
+// a node with a full disk gets none. buffered is the size of the buffer that w was made of.
 func (w *writes) reclaim(disk *diskView, buffered int64) error {
 	var first, last []byte
 	for _, e := range w.rows {

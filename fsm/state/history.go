@@ -29,7 +29,11 @@ func newHistory(window int, begin uint64) *history {
 }
 
 func (h *history) begin(begin uint64) {
-	h.generations = append(h.generations, &generation{begin: begin, changes: map[changeKey]uint64{}, applied: map[ID]Version{}})
+	h.generations = append(h.generations, &generation{
+		begin:   begin,
+		changes: map[changeKey]uint64{},
+		applied: map[ID]Version{},
+	})
 }
 
 // floor returns the index up to which changes may be forgotten.

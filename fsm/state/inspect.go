@@ -41,16 +41,19 @@ func Inspect(r io.Reader, each func(RawRow) error) (*SnapshotContents, error) {
 	sum := sha256.New()
 	size := new(counter)
 	whole := io.TeeReader(r, io.MultiWriter(sum, size))
-	l := &loader{maxSchema: Schema, row: func(rec *record) error {
-		t := c.Tables[rec.table]
-		t.Rows++
-		t.Bytes += uint64(len(rec.value))
-		c.Tables[rec.table] = t
-		if each == nil {
-			return nil
-		}
-		return each(rec.raw())
-	}}
+	l := &loader{
+		maxSchema: Schema,
+		row: func(rec *record) error {
+			t := c.Tables[rec.table]
+			t.Rows++
+			t.Bytes += uint64(len(rec.value))
+			c.Tables[rec.table] = t
+			if each == nil {
+				return nil
+			}
+			return each(rec.raw())
+		},
+	}
 	err := l.read(whole, snapMagic, l.record)
 	at := *size
 	if _, rest := io.Copy(io.Discard, whole); err == nil {
@@ -71,7 +74,8 @@ func Inspect(r io.Reader, each func(RawRow) error) (*SnapshotContents, error) {
 	}
 	where := "at its beginning"
 	if l.last != nil {
-		where = fmt.Sprintf("after %d whole records (%d rows, the last %s %q), before byte %d of %d", l.records, l.info.Rows, l.last.table, l.last.key, at, c.Bytes)
+		where = fmt.Sprintf("after %d whole records (%d rows, the last %s %q), before byte %d of %d",
+			l.records, l.info.Rows, l.last.table, l.last.key, at, c.Bytes)
 	}
 	return c, fmt.Errorf("the snapshot is damaged %s: %w", where, err)
 }

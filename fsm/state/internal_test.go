@@ -116,7 +116,13 @@ func FuzzDecodeHead(f *testing.F) {
 }
 
 func FuzzDecodeRecord(f *testing.F) {
-	f.Add((&record{table: "t", key: "k", ranges: []string{"a", "b"}, value: []byte("{}"), version: Version{1, 2}}).encode(nil))
+	f.Add((&record{
+		table:   "t",
+		key:     "k",
+		ranges:  []string{"a", "b"},
+		value:   []byte("{}"),
+		version: Version{1, 2},
+	}).encode(nil))
 	f.Fuzz(func(t *testing.T, data []byte) {
 		r, err := decodeRecord(data)
 		if err != nil {
@@ -161,8 +167,10 @@ func FuzzReadEvents(f *testing.F) {
 			again = l.ring.list[i].encode(again)
 		}
 		copied := &loader{ring: ring{limit: 1 << 20}}
-		if err := copied.events(&decoder{s: string(again)}); err != nil || len(copied.ring.list) != len(l.ring.list) || copied.ring.bytes != l.ring.bytes {
-			t.Errorf("%d events in %d bytes became %d in %d, %v", len(l.ring.list), l.ring.bytes, len(copied.ring.list), copied.ring.bytes, err)
+		if err := copied.events(&decoder{s: string(again)}); err != nil || len(copied.ring.list) != len(l.ring.list) ||
+			copied.ring.bytes != l.ring.bytes {
+			t.Errorf("%d events in %d bytes became %d in %d, %v",
+				len(l.ring.list), l.ring.bytes, len(copied.ring.list), copied.ring.bytes, err)
 		}
 	})
 }
@@ -173,7 +181,12 @@ func TestEncodedSize(t *testing.T) {
 	for i := range 40 {
 		name := fmt.Sprintf("row-%d", i)
 		c.Reads = append(c.Reads, Read{Kind: ReadMembers, Table: "table", Name: name})
-		c.Writes = append(c.Writes, Write{Table: "table", Key: name, Ranges: []string{"a", "b", "c"}, Value: make([]byte, 100*i)})
+		c.Writes = append(c.Writes, Write{
+			Table:  "table",
+			Key:    name,
+			Ranges: []string{"a", "b", "c"},
+			Value:  make([]byte, 100*i),
+		})
 		c.Events = append(c.Events, WriteEvent{Write: i, Org: "org", Object: name})
 		got := len(c.Encode(nil))
 		guess := c.EncodedSize()

@@ -39,7 +39,9 @@ func (l layout) hasRange(table, rng string) bool {
 
 // hasRow reports whether a row belongs on disk.
 func (l layout) hasRow(rec *record) bool {
-	return l.hasTable(rec.table) && !slices.ContainsFunc(rec.ranges, func(rng string) bool { return !l.hasRange(rec.table, rng) })
+	return l.hasTable(rec.table) && !slices.ContainsFunc(rec.ranges, func(rng string) bool {
+		return !l.hasRange(rec.table, rng)
+	})
 }
 
 // encode appends the layout, and the tables that do not count as stored bytes. The rows on disk and the counts in a

@@ -44,7 +44,8 @@ type LogAppend struct {
 func AppendLog(tx *Tx, log string, data []byte) error {
 	n := LogAppend{Log: log, Data: data}
 	if !n.wellFormed() {
-		return model.Errorf(model.Invalid, "a record of %d bytes for the log %q is invalid: the maximum is %d bytes, and the name must not be empty or contain NUL or %s",
+		return model.Errorf(model.Invalid, "a record of %d bytes for the log %q is invalid: the maximum is %d bytes, "+
+			"and the name must not be empty or contain NUL or %s",
 			len(data), log, MaxLogRecord, logSeparator)
 	}
 	tx.appends = append(tx.appends, n)
@@ -52,7 +53,8 @@ func AppendLog(tx *Tx, log string, data []byte) error {
 }
 
 func (n *LogAppend) wellFormed() bool {
-	return n.Log != "" && !strings.Contains(n.Log, sep) && !strings.Contains(n.Log, logSeparator) && len(n.Data) <= MaxLogRecord
+	return n.Log != "" && !strings.Contains(n.Log, sep) &&
+		!strings.Contains(n.Log, logSeparator) && len(n.Data) <= MaxLogRecord
 }
 
 func (n *LogAppend) size() int { return len(n.Log) + len(n.Data) + 6 }
@@ -75,7 +77,12 @@ func (b *Batch) appendLog(n *LogAppend) error {
 	if err != nil {
 		return err
 	}
-	rec := &record{table: tableLog, ranges: []string{openRange}, value: binary.BigEndian.AppendUint64([]byte{logOpen}, 0), version: Version{Index: b.next.index}}
+	rec := &record{
+		table:   tableLog,
+		ranges:  []string{openRange},
+		value:   binary.BigEndian.AppendUint64([]byte{logOpen}, 0),
+		version: Version{Index: b.next.index},
+	}
 	if old == nil {
 		rec.key = strings.Clone(n.Log)
 	} else {
@@ -104,7 +111,12 @@ func (b *Batch) closeChunk(open *record) (next uint64, err error) {
 	if err != nil {
 		return 0, err
 	}
-	b.replace(nil, &record{table: tableLog, key: chunkKey(open.key, c.first), ranges: []string{chunkRange + open.key, plainRange},
-		value: c.encode(logPlain, c.body), version: Version{Index: b.next.index}})
+	b.replace(nil, &record{
+		table:   tableLog,
+		key:     chunkKey(open.key, c.first),
+		ranges:  []string{chunkRange + open.key, plainRange},
+		value:   c.encode(logPlain, c.body),
+		version: Version{Index: b.next.index},
+	})
 	return c.first + c.n, nil
 }

@@ -21,7 +21,10 @@ func appendTo(log, text string) func(tx *state.Tx) error {
 }
 
 func readLog(r state.Reader, log string, g state.LogRange) (all []string) {
-	state.ReadLog(r, log, g, func(l state.LogRecord) bool { all = append(all, string(l.Data)); return true })
+	state.ReadLog(r, log, g, func(l state.LogRecord) bool {
+		all = append(all, string(l.Data))
+		return true
+	})
 	return all
 }
 
@@ -82,7 +85,9 @@ func TestLogsKeepTheOrder(t *testing.T) {
 		t.Errorf("logs %q", got)
 	}
 	before := snapshotOf(t, db).Len()
-	done, err := new(state.LogCompactor).Compact(t.Context(), db, db.Local(), func(string) state.LogRetention { return state.LogRetention{} })
+	done, err := new(state.LogCompactor).Compact(t.Context(), db, db.Local(), func(string) state.LogRetention {
+		return state.LogRetention{}
+	})
 	if err != nil || done.CompressedChunks < 10 || done.DeletedChunks != 0 || done.DeletedLogs != 0 {
 		t.Fatalf("tidied %+v, %v", done, err)
 	}
@@ -136,7 +141,9 @@ func TestLogsDoNotDependOnBatches(t *testing.T) {
 		log := fmt.Sprint("l", r.IntN(3))
 		update(t, db, appendTo(log, fmt.Sprint(n, strings.Repeat("z", r.IntN(2000)))))
 		if n == 200 { // delete one log, which later records create again
-			if _, err := new(state.LogCompactor).Compact(t.Context(), db, db.Local(), func(log string) state.LogRetention { return state.LogRetention{Delete: log == "l1"} }); err != nil {
+			if _, err := new(state.LogCompactor).Compact(t.Context(), db, db.Local(), func(log string) state.LogRetention {
+				return state.LogRetention{Delete: log == "l1"}
+			}); err != nil {
 				t.Fatal(err)
 			}
 		}
@@ -187,7 +194,8 @@ func TestLogRetention(t *testing.T) {
 	}
 	tidy := func(k state.LogRetention) state.CompactedLogs {
 		t.Helper()
-		done, err := new(state.LogCompactor).Compact(t.Context(), db, db.Local(), func(string) state.LogRetention { return k })
+		done, err := new(state.LogCompactor).Compact(t.Context(), db, db.Local(),
+			func(string) state.LogRetention { return k })
 		if err != nil {
 			t.Fatal(err)
 		}
@@ -205,7 +213,11 @@ func TestLogRetention(t *testing.T) {
 	}
 	first := func() (seq uint64, n int) {
 		seq = ^uint64(0)
-		state.ReadLog(db.Local(), "l", state.LogRange{}, func(l state.LogRecord) bool { seq = min(seq, l.Seq); n++; return true })
+		state.ReadLog(db.Local(), "l", state.LogRange{}, func(l state.LogRecord) bool {
+			seq = min(seq, l.Seq)
+			n++
+			return true
+		})
 		return seq, n
 	}
 	if seq, n := first(); seq == 0 || int(seq)+n != 200 || n > 120 || n < 100 {
@@ -224,7 +236,8 @@ func TestLogRetention(t *testing.T) {
 		t.Errorf("removed %d logs, %v are left", d.DeletedLogs, state.Logs(db.Local()))
 	}
 	update(t, db, appendTo("l", "anew"))
-	if got := readLog(db.Local(), "l", state.LogRange{}); !slices.Equal(got, []string{"anew"}) || state.LogEnd(db.Local(), "l") != 1 {
+	if got := readLog(db.Local(), "l", state.LogRange{}); !slices.Equal(got, []string{"anew"}) ||
+		state.LogEnd(db.Local(), "l") != 1 {
 		t.Errorf("a log that was removed holds %q", got)
 	}
 }
@@ -242,7 +255,9 @@ func TestLogDeletionIncludesConcurrentRecord(t *testing.T) {
 			}
 		}
 	})
-	if _, err := new(state.LogCompactor).Compact(t.Context(), db, db.Local(), func(string) state.LogRetention { return state.LogRetention{Delete: true} }); err != nil {
+	if _, err := new(state.LogCompactor).Compact(t.Context(), db, db.Local(), func(string) state.LogRetention {
+		return state.LogRetention{Delete: true}
+	}); err != nil {
 		t.Fatal(err)
 	}
 	if once {
@@ -288,7 +303,9 @@ func TestInvalidLogRecordsAreRefused(t *testing.T) {
 	ctx, cancel := context.WithCancel(t.Context())
 	cancel()
 	update(t, db, appendTo("l", "x"))
-	if _, err := new(state.LogCompactor).Compact(ctx, canceled{ctx}, db.Local(), func(string) state.LogRetention { return state.LogRetention{Delete: true} }); !errors.Is(err, context.Canceled) {
+	if _, err := new(state.LogCompactor).Compact(ctx, canceled{ctx}, db.Local(), func(string) state.LogRetention {
+		return state.LogRetention{Delete: true}
+	}); !errors.Is(err, context.Canceled) {
 		t.Errorf("a store that fails: %v", err)
 	}
 }
@@ -339,7 +356,8 @@ func TestLongLogIsReadOnlyWhereNeeded(t *testing.T) {
 	compact := func(k state.LogRetention) (done state.CompactedLogs, rows int) {
 		cost := db.Measure(func() {
 			var err error
-			if done, err = compactor.Compact(t.Context(), db, db.Local(), func(string) state.LogRetention { return k }); err != nil {
+			done, err = compactor.Compact(t.Context(), db, db.Local(), func(string) state.LogRetention { return k })
+			if err != nil {
 				t.Fatal(err)
 			}
 		})
@@ -356,7 +374,9 @@ func TestLongLogIsReadOnlyWhereNeeded(t *testing.T) {
 		t.Errorf("the compaction after one record read %d rows", rows)
 	}
 	var page []string
-	if cost := db.Measure(func() { page = readLog(db.Local(), "l", state.LogRange{From: 50, Before: 53}) }); len(page) != 3 || cost.Reads["_log"] > 5 {
+	if cost := db.Measure(func() {
+		page = readLog(db.Local(), "l", state.LogRange{From: 50, Before: 53})
+	}); len(page) != 3 || cost.Reads["_log"] > 5 {
 		t.Errorf("a page of %d records: %+v", len(page), cost)
 	}
 	now = now.Add(2 * time.Hour)

@@ -36,7 +36,10 @@ func CompressLogs(ctx context.Context, u Updater, v *View) (compressed int, err 
 	for keys := v.keys(tableLog, plainRange); len(keys) > 0; {
 		done := 0
 		n := 0
-		if err := u.Update(ctx, func(tx *Tx) (err error) { done, n, err = compressChunks(tx, keys); return err }); err != nil {
+		if err := u.Update(ctx, func(tx *Tx) (err error) {
+			done, n, err = compressChunks(tx, keys)
+			return err
+		}); err != nil {
 			return compressed, fmt.Errorf("compress records of logs: %w", err)
 		}
 		keys = keys[done:]
@@ -45,8 +48,8 @@ func CompressLogs(ctx context.Context, u Updater, v *View) (compressed int, err 
 	return compressed, nil
 }
 
-// LogCompactor compresses logs and applies their retention. It reads the chunks of a log again only when the log may have reached a
-// limit. The zero value is ready. It is for one term of leadership, and not safe for concurrent use.
+// LogCompactor compresses logs and applies their retention. It reads the chunks of a log again only when the log may
+// have reached a limit. The zero value is ready. It is for one term of leadership, and not safe for concurrent use.
 type LogCompactor struct {
 	at    Position
 	sizes map[string]logSize
@@ -65,7 +68,9 @@ func (s logSize) within(k LogRetention, now time.Time) bool {
 
 // Compact compresses chunks and deletes those beyond the retention that keep returns for each log, in commits of
 // limited size. After an error, the next call continues.
-func (c *LogCompactor) Compact(ctx context.Context, u Updater, v *View, keep func(log string) LogRetention) (CompactedLogs, error) {
+func (c *LogCompactor) Compact(
+	ctx context.Context, u Updater, v *View, keep func(log string) LogRetention,
+) (CompactedLogs, error) {
 	var out CompactedLogs
 	n, err := CompressLogs(ctx, u, v)
 	out.CompressedChunks = n
@@ -171,7 +176,12 @@ func compressChunks(tx *Tx, keys []string) (done, n int, err error) {
 // putCompressed replaces the row of a chunk.
 func putCompressed(tx *Tx, rec *record, c *chunk) error {
 	ranges := slices.DeleteFunc(slices.Clone(rec.ranges), func(r string) bool { return r == plainRange })
-	return tx.put(&record{table: tableLog, key: rec.key, ranges: ranges, value: c.encode(logZstd, tx.store().enc.EncodeAll(c.body, nil))}, "", "", nil)
+	return tx.put(&record{
+		table:  tableLog,
+		key:    rec.key,
+		ranges: ranges,
+		value:  c.encode(logZstd, tx.store().enc.EncodeAll(c.body, nil)),
+	}, "", "", nil)
 }
 
 // expiredChunks returns the keys of a log's chunks that exceed the retention.

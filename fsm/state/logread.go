@@ -33,7 +33,8 @@ func (g *LogRange) before() uint64 {
 
 // overlaps reports whether the range may select records between the given numbers and times.
 func (g *LogRange) overlaps(first, end uint64, from, to time.Time) bool {
-	return end > g.From && first < g.before() && (g.Since.IsZero() || !to.Before(g.Since)) && (g.Until.IsZero() || from.Before(g.Until))
+	return end > g.From && first < g.before() && (g.Since.IsZero() || !to.Before(g.Since)) &&
+		(g.Until.IsZero() || from.Before(g.Until))
 }
 
 // LogEnd returns the number that the next record of a log gets.
@@ -68,7 +69,10 @@ func ReadLogBack(r Reader, log string, g LogRange, each func(LogRecord) bool) {
 			continue
 		}
 		var some []LogRecord
-		readChunk(r, rec, g, func(l LogRecord) bool { some = append(some, l); return true })
+		readChunk(r, rec, g, func(l LogRecord) bool {
+			some = append(some, l)
+			return true
+		})
 		for _, l := range slices.Backward(some) {
 			if !each(l) {
 				return

@@ -17,11 +17,13 @@ type Author struct {
 // trimmedPercent is how full a log is after it was trimmed. Trimming reads all of it, so it leaves room.
 const trimmedPercent = 90
 
-// deletedRecord takes the place of a record within a chunk, so that the others keep their numbers. Its index and time are 0.
+// deletedRecord takes the place of a record within a chunk, so that the others keep their numbers. Its index and time
+// are 0.
 const deletedRecord = "\x02\x00\x00"
 
-// trimLog makes the chunks of a log fit their limit. It deletes the oldest records of the authors who have most, so one author cannot
-// displace the records of another who has less. It returns the number of chunks that it has deleted or rewritten.
+// trimLog makes the chunks of a log fit their limit. It deletes the oldest records of the authors who have most, so one
+// author cannot displace the records of another who has less. It returns the number of chunks that it has deleted or
+// rewritten.
 func trimLog(ctx context.Context, u Updater, v *View, keys []string, k LogRetention) (trimmed int, err error) {
 	total := 0
 	for _, key := range keys {

@@ -27,8 +27,17 @@ func TestInOrderMergesMemoryAndDisk(t *testing.T) {
 	put(strings.Repeat("x", 4<<10), "a1", "a3", "a5", "a7", "b1")
 	waitForDisk(t, db)
 	put("", "a2", "a6")
-	update(t, db, func(tx *state.Tx) error { state.Delete[job](tx, "of a5"); return nil })
-	for after, want := range map[string]string{"": "[a1 a2 a3 a6 a7]", "2": "[a3 a6 a7]", "3": "[a6 a7]", "4": "[a6 a7]", "7": "[]"} {
+	update(t, db, func(tx *state.Tx) error {
+		state.Delete[job](tx, "of a5")
+		return nil
+	})
+	for after, want := range map[string]string{
+		"":  "[a1 a2 a3 a6 a7]",
+		"2": "[a3 a6 a7]",
+		"3": "[a6 a7]",
+		"4": "[a6 a7]",
+		"7": "[]",
+	} {
 		var got []string
 		for j := range state.InOrder[job](db.Local(), "all", "org/a", after) {
 			got = append(got, j.Org)

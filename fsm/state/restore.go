@@ -17,28 +17,31 @@ import (
 func (s *Store) Restore(r io.Reader) error {
 	b := s.newBuilder()
 	var pending writes
-	l := &loader{maxSchema: s.maxSchema, row: func(rec *record) error {
-		if org := s.ownerOf(rec); org != "" {
-			b.stored[org] += rec.size()
-		}
-		if !b.next.layout.hasRow(rec) {
-			b.insert(rec)
-			return nil
-		}
-		pending.add(rec)
-		b.next.buffered += rec.cost()
-		if b.next.buffered < s.flusher.limit {
-			return nil
-		}
-		pending.sortMembers()
-		disk, err := pending.write(s.databases, b.next.disk)
-		if err == nil {
-			b.next.disk = disk
-			b.next.buffered = 0
-			pending = writes{}
-		}
-		return err
-	}}
+	l := &loader{
+		maxSchema: s.maxSchema,
+		row: func(rec *record) error {
+			if org := s.ownerOf(rec); org != "" {
+				b.stored[org] += rec.size()
+			}
+			if !b.next.layout.hasRow(rec) {
+				b.insert(rec)
+				return nil
+			}
+			pending.add(rec)
+			b.next.buffered += rec.cost()
+			if b.next.buffered < s.flusher.limit {
+				return nil
+			}
+			pending.sortMembers()
+			disk, err := pending.write(s.databases, b.next.disk)
+			if err == nil {
+				b.next.disk = disk
+				b.next.buffered = 0
+				pending = writes{}
+			}
+			return err
+		},
+	}
 	err := l.read(r, snapMagic, l.record)
 	for _, e := range pending.rows {
 		b.insert(e.value)
@@ -60,7 +63,13 @@ type builder struct {
 }
 
 func (s *Store) newBuilder() *builder {
-	return &builder{st: s, next: published{layout: s.layout}, rows: iradix.New[*record]().Txn(), members: newMemberLoader(), stored: map[string]int64{}}
+	return &builder{
+		st:      s,
+		next:    published{layout: s.layout},
+		rows:    iradix.New[*record]().Txn(),
+		members: newMemberLoader(),
+		stored:  map[string]int64{},
+	}
 }
 
 // insert adds a row to the trees.

@@ -31,8 +31,8 @@ type RowName struct{ Table, Key string }
 // resealBatch is the number of rows that FindRowsToReseal holds at once.
 const resealBatch = 1024
 
-// FindRowsToReseal calls f with the rows of a view that are encrypted with an old key of their domain, some at a time, until f returns
-// an error. It reads all rows but the contents of other domains, and pauses while other commits arrive.
+// FindRowsToReseal calls f with the rows of a view that are encrypted with an old key of their domain, some at a time,
+// until f returns an error. It reads all rows but the contents of other domains, and pauses while other commits arrive.
 func FindRowsToReseal(ctx context.Context, v *View, f func([]RowName) error) error {
 	s := newScan(v)
 	newest := map[string]string{}
@@ -93,7 +93,14 @@ func Reseal(tx *Tx, rows []RowName) (int, error) {
 			return 0, unreadable(err)
 		}
 		p := tx.pending(name.Table, name.Key)
-		p.rec = &record{table: rec.table, key: rec.key, ranges: rec.ranges, value: value, plaintext: true, version: rec.version}
+		p.rec = &record{
+			table:     rec.table,
+			key:       rec.key,
+			ranges:    rec.ranges,
+			value:     value,
+			plaintext: true,
+			version:   rec.version,
+		}
 		p.domain = h.Domain
 	}
 	return len(rows), nil
@@ -107,7 +114,8 @@ func DeleteOldDataKeys(tx *Tx, v *View, domain string) error {
 	if !ok1 || !ok2 || len(d.Versions) < 2 || then.newest().ID != d.newest().ID {
 		return nil
 	}
-	return putJSON(tx, tableDataKeys, domain, &DataKeys{Domain: domain, Versions: d.Versions[len(d.Versions)-1:], Names: d.Names}, []string{allDataKeys})
+	return putJSON(tx, tableDataKeys, domain,
+		&DataKeys{Domain: domain, Versions: d.Versions[len(d.Versions)-1:], Names: d.Names}, []string{allDataKeys})
 }
 
 // RewrapDataKeys wraps the keys of a domain with the active cluster key. It returns whether any of them changed.
@@ -143,14 +151,17 @@ func ClusterKeyIDs(r Reader) []string {
 	k := ClusterKeysOf(r)
 	ids := []string{k.Active, k.Next}
 	for _, d := range AllDataKeys(r) {
-		_ = d.Each(func(w seal.Wrapped, _ string) error { ids = append(ids, w.By); return nil })
+		_ = d.Each(func(w seal.Wrapped, _ string) error {
+			ids = append(ids, w.By)
+			return nil
+		})
 	}
 	slices.Sort(ids)
 	return slices.DeleteFunc(slices.Compact(ids), func(id string) bool { return id == "" })
 }
 
-// DeriveSecrets derives a secret from seed with each cluster key that this node has, the active key first. It returns nil if the node
-// lacks the active key. The result does not count as a read of a transaction.
+// DeriveSecrets derives a secret from seed with each cluster key that this node has, the active key first. It returns
+// nil if the node lacks the active key. The result does not count as a read of a transaction.
 func DeriveSecrets(r Reader, seed []byte) [][]byte {
 	ring := r.store().keys.ring
 	if ring == nil {

@@ -1,5 +1,5 @@
-// Package state keeps Muster's rows, in memory and on disk. It provides consistent views, optimistic transactions and their
-// verification, and watches for changes of what was read.
+// Package state keeps Muster's rows, in memory and on disk. It provides consistent views, optimistic transactions and
+// their verification, and watches for changes of what was read.
 //
 // It does not know what rows mean: that is defined in fsm/model and fsm/rules/orchestrate. See DESIGN.md.
 package state
@@ -209,10 +209,11 @@ type corrupt struct{ err error }
 func (c corrupt) Error() string { return c.err.Error() }
 func (c corrupt) Unwrap() error { return c.err }
 
-// asWritten returns options that accept all that encoding/json writes. It copies a RawMessage with duplicate names or invalid Unicode,
-// and a row that cannot be read can be neither listed nor deleted.
+// asWritten returns options that accept all that encoding/json writes. It copies a RawMessage with duplicate names or
+// invalid Unicode, and a row that cannot be read can be neither listed nor deleted.
 func asWritten() jsonv2.Options {
-	return jsonv2.JoinOptions(jsontext.AllowDuplicateNames(true), jsontext.AllowInvalidUTF8(true), jsonv1.FormatDurationAsNano(true))
+	return jsonv2.JoinOptions(jsontext.AllowDuplicateNames(true),
+		jsontext.AllowInvalidUTF8(true), jsonv1.FormatDurationAsNano(true))
 }
 
 // decode returns a new object from a record's value.

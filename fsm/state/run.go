@@ -84,7 +84,10 @@ type run struct {
 func (r *run) loop(ctx context.Context) (uint64, error) {
 	for {
 		var at uint64
-		c, err := r.s.Attempt(r.o, func(tx *Tx) error { at = tx.Index(); return r.fn(tx) })
+		c, err := r.s.Attempt(r.o, func(tx *Tx) error {
+			at = tx.Index()
+			return r.fn(tx)
+		})
 		var tooMany *contentsError
 		switch {
 		case errors.As(err, &tooMany):
@@ -131,7 +134,8 @@ func (r *run) loop(ctx context.Context) (uint64, error) {
 	}
 }
 
-// maxStored is how often a run may store contents first. They are the same in each attempt unless others write meanwhile.
+// maxStored is how often a run may store contents first. They are the same in each attempt unless others write
+// meanwhile.
 const maxStored = 10
 
 // storeContents stores contents that do not fit into one commit with the transaction.
@@ -220,8 +224,11 @@ func (r *run) catchUp(ctx context.Context) error {
 }
 
 func tooBusy(err error) error {
-	return &model.Error{Code: model.Unavailable, Err: err,
-		Messages: []string{"the data kept changing until the deadline; nothing was done; try again"}}
+	return &model.Error{
+		Code:     model.Unavailable,
+		Err:      err,
+		Messages: []string{"the data kept changing until the deadline; nothing was done; try again"},
+	}
 }
 
 // ErrFenced is returned if a duty of the leader proposes a commit after a later term was opened.

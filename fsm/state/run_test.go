@@ -123,7 +123,8 @@ func countUp(id string) func(tx *state.Tx) error {
 func TestLocksOfTwoKeysDoNotDeadlock(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		s := &slow{DB: newDB(t)}
-		put(t, s.DB, &item{ID: "a", Env: "e", Name: "a"}, &item{ID: "b", Env: "e", Name: "b"}, &item{ID: "cold", Env: "f", Name: "c"})
+		put(t, s.DB, &item{ID: "a", Env: "e", Name: "a"}, &item{ID: "b", Env: "e", Name: "b"},
+			&item{ID: "cold", Env: "f", Name: "c"})
 		var wg sync.WaitGroup
 		for w := range 20 {
 			wg.Go(func() {
@@ -200,9 +201,15 @@ func TestRunReturnsErrorForRefusedCommit(t *testing.T) {
 		spoil func(state.Result) (state.Result, error)
 		want  func(error) bool
 	}{
-		"fenced":    {func(state.Result) (state.Result, error) { return state.Result{Outcome: state.Fenced}, nil }, func(err error) bool { return errors.Is(err, state.ErrFenced) }},
-		"malformed": {func(state.Result) (state.Result, error) { return state.Result{Outcome: state.Malformed}, nil }, func(err error) bool { return model.CodeOf(err) == model.Internal }},
-		"error":     {func(state.Result) (state.Result, error) { return state.Result{}, broken }, func(err error) bool { return err == broken }},
+		"fenced": {func(state.Result) (state.Result, error) {
+			return state.Result{Outcome: state.Fenced}, nil
+		}, func(err error) bool { return errors.Is(err, state.ErrFenced) }},
+		"malformed": {func(state.Result) (state.Result, error) {
+			return state.Result{Outcome: state.Malformed}, nil
+		}, func(err error) bool { return model.CodeOf(err) == model.Internal }},
+		"error": {func(state.Result) (state.Result, error) {
+			return state.Result{}, broken
+		}, func(err error) bool { return err == broken }},
 	} {
 		t.Run(name, func(t *testing.T) {
 			s := &slow{DB: newDB(t), spoil: c.spoil}
@@ -232,7 +239,11 @@ func TestRunReturnsErrorForRefusedCommit(t *testing.T) {
 func TestReadOnlyRunAsksLeaderOnce(t *testing.T) {
 	s := &slow{DB: newDB(t)}
 	runs := 0
-	err := s.update(t.Context(), func(tx *state.Tx) error { runs++; state.Get[env](tx, "e"); return nil })
+	err := s.update(t.Context(), func(tx *state.Tx) error {
+		runs++
+		state.Get[env](tx, "e")
+		return nil
+	})
 	if err != nil || runs != 2 || s.questions.Load() != 1 || s.proposals.Load() != 0 {
 		t.Errorf("error %v, %d runs, %d questions, %d proposals", err, runs, s.questions.Load(), s.proposals.Load())
 	}

@@ -70,7 +70,8 @@ func schemaRow(r Reader) (schema uint32, version string, ok bool) {
 func RaiseSchema(tx *Tx, to uint32) error {
 	st := tx.base.st
 	if to > st.maxSchema {
-		return model.Errorf(model.Invalid, "this node knows schemas up to %d and cannot raise the cluster's to %d", st.maxSchema, to)
+		return model.Errorf(model.Invalid, "this node knows schemas up to %d and cannot raise the cluster's to %d",
+			st.maxSchema, to)
 	}
 	if SchemaOf(tx) >= to {
 		return nil

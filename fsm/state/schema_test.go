@@ -33,7 +33,8 @@ func TestTablesAreChecked(t *testing.T) {
 		}
 	}
 	all := statetest.Tables(t, d, state.Define[item](state.TableOptions[item]{Secret: true}))
-	if names := all.Names(); len(names) != 2 || names[0] != "envs" || all.Secret("envs") || !all.Secret("items") || !all.Secret("unheard") || !all.Secret("_chunks") || all.Secret("_schema") {
+	if names := all.Names(); len(names) != 2 || names[0] != "envs" || all.Secret("envs") || !all.Secret("items") ||
+		!all.Secret("unheard") || !all.Secret("_chunks") || all.Secret("_schema") {
 		t.Errorf("tables %v", names)
 	}
 }
@@ -50,7 +51,9 @@ func TestPutValidatesRows(t *testing.T) {
 		}
 		return nil
 	}}))
-	if err := db.Update(t.Context(), func(tx *state.Tx) error { return state.Put(tx, &env{ID: "e"}) }); !errors.Is(err, bad) {
+	if err := db.Update(t.Context(), func(tx *state.Tx) error {
+		return state.Put(tx, &env{ID: "e"})
+	}); !errors.Is(err, bad) {
 		t.Errorf("a row that is not valid: %v", err)
 	}
 	for _, fn := range []func(tx *state.Tx) error{
@@ -113,7 +116,9 @@ func TestRaiseSchemaConflictsWithNewMember(t *testing.T) {
 		c *state.Commit
 		o state.Outcome
 	}{
-		{attemptAt(t, db, func(tx *state.Tx) error { return state.Put(tx, &item{ID: "2", Env: "e", Name: "m"}) }), state.Applied},
+		{attemptAt(t, db, func(tx *state.Tx) error {
+			return state.Put(tx, &item{ID: "2", Env: "e", Name: "m"})
+		}), state.Applied},
 		{c, state.Conflict},
 		{attemptAt(t, db, func(tx *state.Tx) error { return state.RaiseSchema(tx, next) }), state.Applied},
 		{attemptAt(t, db, raise), state.Conflict},
@@ -148,8 +153,17 @@ func TestUnknownSchemaReportsNeededVersion(t *testing.T) {
 	old := newDB(t)
 	raised := nextDB(t)
 	before := statetest.Digest(t, old.Store())
-	raise := &state.Commit{Base: old.Store().AppliedIndex(), Epoch: 1, Schema: 1,
-		Writes: []state.Write{{Table: "_schema", Key: "schema", Create: true, Value: append([]byte{byte(next), 5}, "7.8.9 and more"...)}}}
+	raise := &state.Commit{
+		Base:   old.Store().AppliedIndex(),
+		Epoch:  1,
+		Schema: 1,
+		Writes: []state.Write{{
+			Table:  "_schema",
+			Key:    "schema",
+			Create: true,
+			Value:  append([]byte{byte(next), 5}, "7.8.9 and more"...),
+		}},
+	}
 	b := old.Store().Batch()
 	b.Entry(old.Store().AppliedIndex()+1, 0)
 	_, err := b.Commit(raise)
@@ -157,7 +171,8 @@ func TestUnknownSchemaReportsNeededVersion(t *testing.T) {
 	needs := func(what string, err error) {
 		t.Helper()
 		var e *state.SchemaError
-		if !errors.As(err, &e) || e.Schema != next || e.MaxSchema != state.Schema || !strings.Contains(err.Error(), "update it to version 7.8.9") {
+		if !errors.As(err, &e) || e.Schema != next || e.MaxSchema != state.Schema ||
+			!strings.Contains(err.Error(), "update it to version 7.8.9") {
 			t.Errorf("%s: %v", what, err)
 		}
 	}

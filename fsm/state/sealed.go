@@ -196,8 +196,11 @@ func mustOpenValue(r Reader, rec *record) []byte {
 var (
 	errKeyGone      = errors.New("its encryption key was deleted with the domain")
 	errNoKeys       = errors.New("this store has no cluster keys")
-	errNoClusterKey = &model.Error{Code: model.Unavailable, RetryAfter: time.Second,
-		Messages: []string{"the cluster has no key yet, as it is still starting: try again in a moment"}}
+	errNoClusterKey = &model.Error{
+		Code:       model.Unavailable,
+		RetryAfter: time.Second,
+		Messages:   []string{"the cluster has no key yet, as it is still starting: try again in a moment"},
+	}
 )
 
 func unseal(r Reader, rec *record) ([]byte, error) {
@@ -231,19 +234,28 @@ func unseal(r Reader, rec *record) ([]byte, error) {
 // or its disk has failed, else model.Internal.
 func unreadable(err error) error {
 	if errors.Is(err, ErrStorage) {
-		return &model.Error{Code: model.Unavailable, Err: err, RetryAfter: time.Second,
-			Messages: []string{"this node cannot read the data on its disk and stops: ask another node"}}
+		return &model.Error{
+			Code:       model.Unavailable,
+			Err:        err,
+			RetryAfter: time.Second,
+			Messages:   []string{"this node cannot read the data on its disk and stops: ask another node"},
+		}
 	}
 	var missing *seal.MissingKeyError
 	if errors.As(err, &missing) {
-		return &model.Error{Code: model.Unavailable, Err: err, RetryAfter: time.Second,
-			Messages: []string{fmt.Sprintf("this node lacks the cluster key %s and fetches it from the others: ask another node, or try again", missing.ID)}}
+		return &model.Error{
+			Code:       model.Unavailable,
+			Err:        err,
+			RetryAfter: time.Second,
+			Messages: []string{fmt.Sprintf(
+				"this node lacks the cluster key %s and fetches it from the others: ask another node, or try again", missing.ID)},
+		}
 	}
 	return &model.Error{Code: model.Internal, Messages: []string{"stored data cannot be read"}, Err: err}
 }
 
-// Unreadable turns the recovered panic of a reader into an error as unreadable does, and that of Admit into the error of
-// the admission. It returns false for any other panic.
+// Unreadable turns the recovered panic of a reader into an error as unreadable does, and that of Admit into the error
+// of the admission. It returns false for any other panic.
 func Unreadable(p any) (error, bool) {
 	if r, ok := p.(refused); ok {
 		return r.err, true

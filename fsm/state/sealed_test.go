@@ -121,10 +121,17 @@ func TestSealedRows(t *testing.T) {
 		t.Fatal(err)
 	}
 	var rows bytes.Buffer
-	if _, err := state.Inspect(bytes.NewReader(snap.Bytes()), func(r state.RawRow) error { rows.Write(r.Value); return nil }); err != nil {
+	if _, err := state.Inspect(bytes.NewReader(snap.Bytes()), func(r state.RawRow) error {
+		rows.Write(r.Value)
+		return nil
+	}); err != nil {
 		t.Fatal(err)
 	}
-	for name, b := range map[string][]byte{"the log": log.Bytes(), "the snapshot": snap.Bytes(), "its rows": rows.Bytes()} {
+	for name, b := range map[string][]byte{
+		"the log":      log.Bytes(),
+		"the snapshot": snap.Bytes(),
+		"its rows":     rows.Bytes(),
+	} {
 		if bytes.Contains(b, []byte("tr0ub4dor")) {
 			t.Errorf("%s shows the text", name)
 		}
@@ -133,7 +140,8 @@ func TestSealedRows(t *testing.T) {
 
 func TestMovedOrChangedSealedRowIsRefused(t *testing.T) {
 	db, ring, _ := sealing(t)
-	putNotes(t, db, note{ID: "1", Org: "acme", Text: "a"}, note{ID: "2", Org: "acme", Text: "b"}, note{ID: "3", Org: "other", Text: "c"})
+	putNotes(t, db, note{ID: "1", Org: "acme", Text: "a"}, note{ID: "2", Org: "acme", Text: "b"},
+		note{ID: "3", Org: "other", Text: "c"})
 	raw := rawNotes(t, db.Local())
 	for name, value := range map[string][]byte{
 		"another row of the organization": raw["2"],
@@ -154,11 +162,17 @@ func TestMovedOrChangedSealedRowIsRefused(t *testing.T) {
 				return state.PutRawForTest(tx, r)
 			})
 		})
-		err := forged.Inject(func(tx *state.Tx) error { state.Get[note](tx, "1"); return nil })
+		err := forged.Inject(func(tx *state.Tx) error {
+			state.Get[note](tx, "1")
+			return nil
+		})
 		if model.CodeOf(err) != model.Internal || strings.Contains(err.Error(), `"b"`) {
 			t.Errorf("%s in the place of note 1: %v, want a refusal", name, err)
 		}
-		if err := forged.Inject(func(tx *state.Tx) error { wantNote(t, tx, "2", "b"); return nil }); err != nil {
+		if err := forged.Inject(func(tx *state.Tx) error {
+			wantNote(t, tx, "2", "b")
+			return nil
+		}); err != nil {
 			t.Errorf("note 2 beside it: %v", err)
 		}
 	}
@@ -184,7 +198,10 @@ func TestMissingClusterKeyIsUnavailable(t *testing.T) {
 		t.Errorf("the state names the keys %s, not %s", got, id)
 	}
 	for name, fn := range map[string]func(tx *state.Tx) error{
-		"a read": func(tx *state.Tx) error { state.Get[note](tx, "1"); return nil },
+		"a read": func(tx *state.Tx) error {
+			state.Get[note](tx, "1")
+			return nil
+		},
 		"a put":  func(tx *state.Tx) error { return state.Put(tx, &note{ID: "1", Org: "acme"}) },
 		"a new":  func(tx *state.Tx) error { return state.Put(tx, &note{ID: "2", Org: "acme"}) },
 		"an org": func(tx *state.Tx) error { return state.Put(tx, &note{ID: "3", Org: "fresh"}) },
@@ -204,10 +221,14 @@ func TestDataKeyRotation(t *testing.T) {
 	putNotes(t, db, note{ID: "other", Org: "other", Text: "y"})
 	other := rawNotes(t, db.Local())["other"]
 	do(t, db, func(tx *state.Tx) error { return state.RotateDataKey(tx, "acme") })
-	if err := db.Inject(func(tx *state.Tx) error { return state.RotateDataKey(tx, "acme") }); model.CodeOf(err) != model.Conflict {
+	if err := db.Inject(func(tx *state.Tx) error {
+		return state.RotateDataKey(tx, "acme")
+	}); model.CodeOf(err) != model.Conflict {
 		t.Fatalf("a second rotation within the first: %v", err)
 	}
-	if err := db.Inject(func(tx *state.Tx) error { return state.RotateDataKey(tx, "nobody") }); model.CodeOf(err) != model.NotFound {
+	if err := db.Inject(func(tx *state.Tx) error {
+		return state.RotateDataKey(tx, "nobody")
+	}); model.CodeOf(err) != model.NotFound {
 		t.Fatalf("a rotation for what has no key: %v", err)
 	}
 	// Encrypt the old rows again while others are written.
@@ -219,7 +240,10 @@ func TestDataKeyRotation(t *testing.T) {
 	}
 	for len(rows) > 0 {
 		n := 0
-		do(t, db, func(tx *state.Tx) (err error) { n, err = state.Reseal(tx, rows); return err })
+		do(t, db, func(tx *state.Tx) (err error) {
+			n, err = state.Reseal(tx, rows)
+			return err
+		})
 		if n == 0 || n == 100 {
 			t.Fatalf("one commit took %d rows", n)
 		}
@@ -245,7 +269,10 @@ func TestDataKeyRotation(t *testing.T) {
 
 func stale(t *testing.T, v *state.View) (rows []state.RowName) {
 	t.Helper()
-	if err := state.FindRowsToReseal(t.Context(), v, func(some []state.RowName) error { rows = append(rows, some...); return nil }); err != nil {
+	if err := state.FindRowsToReseal(t.Context(), v, func(some []state.RowName) error {
+		rows = append(rows, some...)
+		return nil
+	}); err != nil {
 		t.Fatal(err)
 	}
 	return rows
@@ -260,12 +287,18 @@ func TestRowsToResealComeInBatchesAndSkipOtherContents(t *testing.T) {
 		}
 		putNotes(t, db, notes...)
 	}
-	do(t, db, func(tx *state.Tx) error { _, err := state.PutContent(tx, "other", []byte("text")); return err })
+	do(t, db, func(tx *state.Tx) error {
+		_, err := state.PutContent(tx, "other", []byte("text"))
+		return err
+	})
 	do(t, db, func(tx *state.Tx) error { return state.RotateDataKey(tx, "acme") })
 	var sizes []int
 	var err error
 	cost := db.Measure(func() {
-		err = state.FindRowsToReseal(t.Context(), db.Local(), func(rows []state.RowName) error { sizes = append(sizes, len(rows)); return nil })
+		err = state.FindRowsToReseal(t.Context(), db.Local(), func(rows []state.RowName) error {
+			sizes = append(sizes, len(rows))
+			return nil
+		})
 	})
 	if fmt.Sprint(sizes) != "[1024 1024 452]" || err != nil || cost.Reads["_chunks"] != 0 {
 		t.Errorf("batches of %v, %v, %+v", sizes, err, cost)
@@ -341,7 +374,10 @@ func TestRewrapDataKeys(t *testing.T) {
 		t.Fatalf("the state names %v, want the new key %s and not %s", got, next.ID(), old)
 	}
 	wantNote(t, db.Local(), "1", "a")
-	do(t, db, func(tx *state.Tx) error { state.DeleteDataKeys(tx, "other"); return nil })
+	do(t, db, func(tx *state.Tx) error {
+		state.DeleteDataKeys(tx, "other")
+		return nil
+	})
 	if _, ok := state.DataKeysOf(db.Local(), "other"); ok {
 		t.Error("the dropped keys are there")
 	}

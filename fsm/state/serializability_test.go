@@ -118,7 +118,8 @@ func TestAppliedTransactionsAreSerializable(t *testing.T) {
 				}
 			}
 			t.Log(got)
-			if got[state.Applied] < 300 || got[state.Conflict] < 100 || (got[state.TooOld] > 0) != (window == 8) || got[state.Malformed] > 0 {
+			if got[state.Applied] < 300 || got[state.Conflict] < 100 ||
+				(got[state.TooOld] > 0) != (window == 8) || got[state.Malformed] > 0 {
 				t.Errorf("outcomes %v do not test much", got)
 			}
 		})

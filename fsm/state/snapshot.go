@@ -72,7 +72,13 @@ func (s *Store) Snapshot() *Snapshot {
 
 // Info describes the snapshot, except for the number of rows.
 func (sn *Snapshot) Info() SnapshotInfo {
-	info := SnapshotInfo{Index: sn.pub.index, Term: sn.pub.term, Epoch: sn.pub.epoch, Time: time.Unix(0, sn.pub.time).UTC(), Schema: sn.pub.schema}
+	info := SnapshotInfo{
+		Index:  sn.pub.index,
+		Term:   sn.pub.term,
+		Epoch:  sn.pub.epoch,
+		Time:   time.Unix(0, sn.pub.time).UTC(),
+		Schema: sn.pub.schema,
+	}
 	if rec := sn.pub.row(tableSchema, schemaKey); rec != nil {
 		_, info.SchemaVersion, _ = decodeSchema(rec.value) // it was verified when it was applied
 	}
@@ -203,7 +209,12 @@ func (r *record) encode(b []byte) []byte {
 // decodeRecord decodes a row. It copies names and value separately, so that neither keeps the other in memory.
 func decodeRecord(payload []byte) (*record, error) {
 	d := decoder{s: string(payload)}
-	r := &record{table: intern(d.text()), key: strings.Clone(d.text()), ranges: cloneStrings(d.texts()), version: Version{Index: d.uvarint(), Pos: d.uint32()}}
+	r := &record{
+		table:   intern(d.text()),
+		key:     strings.Clone(d.text()),
+		ranges:  cloneStrings(d.texts()),
+		version: Version{Index: d.uvarint(), Pos: d.uint32()},
+	}
 	if d.err != nil {
 		return nil, d.err
 	}
@@ -246,12 +257,13 @@ func (l *loader) read(r io.Reader, want string, record func(tag byte, payload []
 	sum := crc32.New(castagnoli)
 	good := false
 	_, _ = sum.Write(magic) // a hash never fails
-	z := s2.NewReader(io.TeeReader(r, sum), s2.ReaderMaxBlockSize(snapBlock), s2.ReaderSkippableCB(sumChunk, func(r io.Reader) error {
-		want := sum.Sum(nil)
-		result, err := io.ReadAll(r)
-		good = !good && bytes.Equal(result, want)
-		return err
-	}))
+	z := s2.NewReader(io.TeeReader(r, sum), s2.ReaderMaxBlockSize(snapBlock),
+		s2.ReaderSkippableCB(sumChunk, func(r io.Reader) error {
+			want := sum.Sum(nil)
+			result, err := io.ReadAll(r)
+			good = !good && bytes.Equal(result, want)
+			return err
+		}))
 	in := bufio.NewReaderSize(z, 64<<10)
 	for ; ; l.records++ {
 		tag, payload, err := readRecord(in)
@@ -259,7 +271,8 @@ func (l *loader) read(r io.Reader, want string, record func(tag byte, payload []
 			return err
 		}
 		if tag == tagEnd {
-			if l.history == nil || len(l.history.generations) == 0 || !bytes.Equal(payload, binary.AppendUvarint(nil, l.info.Rows)) {
+			if l.history == nil || len(l.history.generations) == 0 ||
+				!bytes.Equal(payload, binary.AppendUvarint(nil, l.info.Rows)) {
 				return fmt.Errorf("%w a snapshot: rows are missing", ErrDecode)
 			}
 			if _, err := in.ReadByte(); !errors.Is(err, io.EOF) || !good {
@@ -301,7 +314,8 @@ func readRecord(in *bufio.Reader) (tag byte, payload []byte, err error) {
 }
 
 func (l *loader) record(tag byte, payload []byte) error {
-	if (l.history == nil) != (tag == tagMeta) || ((tag == tagChanges || tag == tagCommits) && len(l.history.generations) == 0) {
+	if (l.history == nil) != (tag == tagMeta) ||
+		((tag == tagChanges || tag == tagCommits) && len(l.history.generations) == 0) {
 		return fmt.Errorf("%w a snapshot: its records are out of order", ErrDecode)
 	}
 	if tag == tagRow {
@@ -336,7 +350,8 @@ func (l *loader) record(tag byte, payload []byte) error {
 			g.applied[id] = Version{Index: d.uint64(), Pos: uint32(d.uint64())}
 		}
 	default:
-		return fmt.Errorf("%w a snapshot: unknown record %d: it was written by a newer version; update this node", ErrDecode, tag)
+		return fmt.Errorf("%w a snapshot: unknown record %d: it was written by a newer version; update this node",
+			ErrDecode, tag)
 	}
 	return d.end()
 }
@@ -351,8 +366,14 @@ func (l *loader) meta(d *decoder) error {
 	if schema > l.maxSchema {
 		return &SchemaError{What: "the snapshot", Schema: schema, MaxSchema: l.maxSchema, Version: version}
 	}
-	l.info = SnapshotInfo{Index: d.uvarint(), Term: d.uvarint(), Epoch: d.uvarint(), Time: time.Unix(0, int64(d.uvarint())).UTC(),
-		Schema: schema, SchemaVersion: version}
+	l.info = SnapshotInfo{
+		Index:         d.uvarint(),
+		Term:          d.uvarint(),
+		Epoch:         d.uvarint(),
+		Time:          time.Unix(0, int64(d.uvarint())).UTC(),
+		Schema:        schema,
+		SchemaVersion: version,
+	}
 	window := d.uvarint()
 	limit := d.uvarint()
 	if window == 0 || window > 1<<40 || limit == 0 || limit > 1<<40 {
@@ -365,9 +386,16 @@ func (l *loader) meta(d *decoder) error {
 
 func (l *loader) events(d *decoder) error {
 	for last := l.ring.floor; d.left() > 0; {
-		e := Event{Version: Version{Index: d.uvarint(), Pos: d.uint32()}, Time: time.Unix(0, d.varint()).UTC(),
-			Org: intern(d.text()), Kind: intern(d.text()), Object: strings.Clone(d.text()), Actor: intern(d.text()), Note: strings.Clone(d.text()),
-			Path: strings.Clone(d.text())}
+		e := Event{
+			Version: Version{Index: d.uvarint(), Pos: d.uint32()},
+			Time:    time.Unix(0, d.varint()).UTC(),
+			Org:     intern(d.text()),
+			Kind:    intern(d.text()),
+			Object:  strings.Clone(d.text()),
+			Actor:   intern(d.text()),
+			Note:    strings.Clone(d.text()),
+			Path:    strings.Clone(d.text()),
+		}
 		if n := len(l.ring.list); n > 0 {
 			last = l.ring.list[n-1].Version
 		}

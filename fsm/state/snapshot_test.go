@@ -20,7 +20,9 @@ import (
 func fillBlocks(t *testing.T, db *statetest.DB) {
 	t.Helper()
 	r := rand.New(rand.NewPCG(1, 2))
-	for i, size := range []int{0, 1, 100, 64 << 10, 128 << 10, 129 << 10, 200 << 10, 5, 180 << 10, 90 << 10, 90 << 10, 200 << 10} {
+	for i, size := range []int{
+		0, 1, 100, 64 << 10, 128 << 10, 129 << 10, 200 << 10, 5, 180 << 10, 90 << 10, 90 << 10, 200 << 10,
+	} {
 		text := make([]byte, size)
 		for n := range text {
 			text[n] = 'a' + byte(r.UintN(26))
@@ -33,8 +35,11 @@ func TestRestoreFromSlowReaders(t *testing.T) {
 	db := newDB(t)
 	fillBlocks(t, db)
 	data := snapshotOf(t, db).Bytes()
-	for name, r := range map[string]io.Reader{"at once": bytes.NewReader(data), "byte by byte": iotest.OneByteReader(bytes.NewReader(data)),
-		"end with data": iotest.DataErrReader(bytes.NewReader(data))} {
+	for name, r := range map[string]io.Reader{
+		"at once":       bytes.NewReader(data),
+		"byte by byte":  iotest.OneByteReader(bytes.NewReader(data)),
+		"end with data": iotest.DataErrReader(bytes.NewReader(data)),
+	} {
 		st, err := state.NewStore(state.Options{Tables: tables(t)})
 		if err != nil {
 			t.Fatal(err)
@@ -97,7 +102,8 @@ func TestDamagedSnapshotIsRefused(t *testing.T) {
 			}
 		}
 		for _, n := range []int{0, 4, 10, 1000, len(good) / 2, len(good) - 10} {
-			_, err := state.Inspect(io.MultiReader(bytes.NewReader(good[:n]), iotest.ErrReader(errors.New("the disk failed"))), nil)
+			_, err := state.Inspect(io.MultiReader(bytes.NewReader(good[:n]), iotest.ErrReader(errors.New("the disk failed"))),
+				nil)
 			if err == nil || !strings.Contains(err.Error(), "the disk failed") {
 				t.Errorf("a disk that fails after %d bytes: %v", n, err)
 			}

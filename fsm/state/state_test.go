@@ -43,7 +43,9 @@ func (i *item) Parent() (string, string) { return "envs", i.Env }
 
 func defs() []state.TableDef {
 	return []state.TableDef{
-		state.Define[env](state.TableOptions[env]{Event: func(_ state.Reader, e *env) (string, string, bool) { return "org-" + e.ID, e.ID, true }}),
+		state.Define[env](state.TableOptions[env]{
+			Event: func(_ state.Reader, e *env) (string, string, bool) { return "org-" + e.ID, e.ID, true },
+		}),
 		state.Define[item](state.TableOptions[item]{Event: func(_ state.Reader, i *item) (string, string, bool) {
 			return "org-" + i.Env, "item " + i.Name, i.Name != "silent"
 		}}),
@@ -125,7 +127,8 @@ func TestAnyJSONThatIsWrittenCanBeReadAndReplaced(t *testing.T) {
 
 func TestReadsAndWrites(t *testing.T) {
 	db := newDB(t)
-	put(t, db, &item{ID: "2", Env: "e", Name: "b"}, &item{ID: "1", Env: "e", Name: "a"}, &item{ID: "3", Env: "e2", Name: "a"})
+	put(t, db, &item{ID: "2", Env: "e", Name: "b"}, &item{ID: "1", Env: "e", Name: "a"},
+		&item{ID: "3", Env: "e2", Name: "a"})
 	v := db.Local()
 	if got, ok := state.Get[item](v, "1"); !ok || got.Name != "a" {
 		t.Errorf("Get = %v, %v", got, ok)
@@ -247,7 +250,10 @@ func TestUpdatePassesErrorsThrough(t *testing.T) {
 	db := newDB(t)
 	mine := errors.New("mine")
 	runs := 0
-	err := db.Update(t.Context(), func(*state.Tx) error { runs++; return mine })
+	err := db.Update(t.Context(), func(*state.Tx) error {
+		runs++
+		return mine
+	})
 	if err != mine || runs != 2 {
 		t.Errorf("error %v after %d runs; a failure is believed of a current view only", err, runs)
 	}
@@ -364,10 +370,16 @@ func TestContents(t *testing.T) {
 	r := rand.NewChaCha8([32]byte{1})
 	_, _ = r.Read(noise)
 	for name, content := range map[string][]byte{
-		"empty": {}, "small": []byte("hello"), "zeros": make([]byte, 1<<20), "noise": noise,
+		"empty": {},
+		"small": []byte("hello"),
+		"zeros": make([]byte, 1<<20),
+		"noise": noise,
 	} {
 		var digest string
-		update(t, db, func(tx *state.Tx) (err error) { digest, err = state.PutContent(tx, "acme", content); return err })
+		update(t, db, func(tx *state.Tx) (err error) {
+			digest, err = state.PutContent(tx, "acme", content)
+			return err
+		})
 		got, ok := state.Content(db.Local(), "acme", digest)
 		if !ok || !bytes.Equal(got, content) || digest != state.Digest(content) {
 			t.Errorf("%s: %d bytes back, %v, digest %s", name, len(got), ok, digest)
@@ -427,7 +439,10 @@ func TestCachedCallsMakeOncePerTransaction(t *testing.T) {
 	made := 0
 	type key struct{ digest string }
 	length := func(r state.Reader, digest string) int {
-		return state.Cached(r, key{digest}, func() int { made++; return len(digest) })
+		return state.Cached(r, key{digest}, func() int {
+			made++
+			return len(digest)
+		})
 	}
 	for range 2 {
 		update(t, db, func(tx *state.Tx) error {

@@ -5,8 +5,9 @@ import (
 	"time"
 )
 
-// Static is a Reader of rows and contents that belong to no store. It lets a program plan without a cluster, and neither encodes nor
-// encrypts anything. It supports Get, GetRow, Find, List, Keys and Content. It is safe for concurrent use once nothing is added.
+// Static is a Reader of rows and contents that belong to no store. It lets a program plan without a cluster, and
+// neither encodes nor encrypts anything. It supports Get, GetRow, Find, List, Keys and Content. It is safe for
+// concurrent use once nothing is added.
 type Static struct {
 	rows     map[[2]string]*record  // by table and key
 	ranges   map[[2]string][]string // keys, by table and range

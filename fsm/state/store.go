@@ -99,21 +99,43 @@ func NewStore(o Options) (*Store, error) {
 	if err != nil {
 		return nil, fmt.Errorf("create the decoder of contents: %w", err)
 	}
-	s := &Store{history: newHistory(o.Window, 0), enc: enc, dec: dec, decoded: &sync.Map{}, usage: storageUsage{byOrg: map[string]int64{}}, tables: o.Tables, version: o.Version, maxSchema: o.MaxSchema, eventBytes: o.EventBytes, keys: keyCache{ring: o.Keys}}
+	s := &Store{
+		history:    newHistory(o.Window, 0),
+		enc:        enc,
+		dec:        dec,
+		decoded:    &sync.Map{},
+		usage:      storageUsage{byOrg: map[string]int64{}},
+		tables:     o.Tables,
+		version:    o.Version,
+		maxSchema:  o.MaxSchema,
+		eventBytes: o.EventBytes,
+		keys:       keyCache{ring: o.Keys},
+	}
 	if s.tables == nil {
 		s.tables = &Tables{}
 	}
 	if err := s.useDisk(o); err != nil {
 		return nil, err
 	}
-	s.pub.Store(&published{layout: s.layout, schema: firstSchema, ring: ring{limit: o.EventBytes},
-		rows: iradix.New[*record](), members: iradix.New[string](), next: make(chan struct{})})
+	s.pub.Store(&published{
+		layout:  s.layout,
+		schema:  firstSchema,
+		ring:    ring{limit: o.EventBytes},
+		rows:    iradix.New[*record](),
+		members: iradix.New[string](),
+		next:    make(chan struct{}),
+	})
 	return s, nil
 }
 
 // useDisk prepares the directory, if there is one. The first flush creates it, so a small store has no files.
 func (s *Store) useDisk(o Options) error {
-	s.databases = &databases{engine: o.Engine, dir: o.Dir, log: cmp.Or(o.Log, slog.New(slog.DiscardHandler)), fatal: o.Fatal}
+	s.databases = &databases{
+		engine: o.Engine,
+		dir:    o.Dir,
+		log:    cmp.Or(o.Log, slog.New(slog.DiscardHandler)),
+		fatal:  o.Fatal,
+	}
 	s.flusher.limit = int64(cmp.Or(o.BufferBytes, DefaultBufferBytes))
 	if o.Dir == "" {
 		return nil

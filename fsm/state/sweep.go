@@ -14,9 +14,9 @@ import (
 // sweepContents is the number of contents that one sweep covers at most. Each takes 9 bytes of memory.
 const sweepContents = 1 << 23
 
-// sweep finds out which contents the rows of a view reference. It knows a content only by a hash of its domain and digest. A collision
-// lasts only until the next collection, which has another seed, and a deletion takes two. If there are too many contents, a sweep covers only those in a
-// range of hashes, and the next one reads all rows again.
+// sweep finds out which contents the rows of a view reference. It knows a content only by a hash of its domain and
+// digest. A collision lasts only until the next collection, which has another seed, and a deletion takes two. If there
+// are too many contents, a sweep covers only those in a range of hashes, and the next one reads all rows again.
 type sweep struct {
 	scan     *scan
 	most     int
@@ -110,8 +110,8 @@ func (s *sweep) readHeads(ctx context.Context) error {
 	return err
 }
 
-// followLists adds the contents that referenced lists name, which may be lists too. Each change has a list, so their keys would not fit
-// into memory: it reads the heads again, at most once for each level of lists.
+// followLists adds the contents that referenced lists name, which may be lists too. Each change has a list, so their
+// keys would not fit into memory: it reads the heads again, at most once for each level of lists.
 func (s *sweep) followLists(ctx context.Context) (err error) {
 	const due = isReferenced | isUnread
 	for v := s.scan.v; err == nil && slices.Contains(s.found, due); {

@@ -17,7 +17,8 @@ type TableOptions[T any] struct {
 	// For a deletion, row is the deleted row. Reads through r see the transaction's own writes and cause no conflicts.
 	// Without Event, changes of the table cause no events.
 	Event func(r Reader, row *T) (org, object string, ok bool)
-	// Note returns a short text for the event about a row that is put. It is not encrypted. Reads through r are like those of Event.
+	// Note returns a short text for the event about a row that is put. It is not encrypted. Reads through r are like those
+	// of Event.
 	Note func(r Reader, row *T) string
 	// Kind replaces the kind of the events about rows that are put. Deletions then cause no events.
 	Kind string
@@ -77,8 +78,18 @@ type TableDef struct {
 
 // Define defines the table of T's rows. Its name is that of T's Table method.
 func Define[T any, P rowPtr[T]](o TableOptions[T]) TableDef {
-	d := TableDef{name: P(nil).Table(), row: reflect.TypeFor[*T](), secret: o.Secret, unmetered: o.Unmetered, fields: jsonFields(new(T)), audit: o.Audit, masked: o.Masked, kind: o.Kind,
-		onDisk: o.OnDisk, open: o.Open}
+	d := TableDef{
+		name:      P(nil).Table(),
+		row:       reflect.TypeFor[*T](),
+		secret:    o.Secret,
+		unmetered: o.Unmetered,
+		fields:    jsonFields(new(T)),
+		audit:     o.Audit,
+		masked:    o.Masked,
+		kind:      o.Kind,
+		onDisk:    o.OnDisk,
+		open:      o.Open,
+	}
 	d.read = func(r Reader, rec *record) Row { return P(shared[T](r, rec)) }
 	if o.Validate != nil {
 		d.check = func(row any) error { return o.Validate(row.(*T)) }
@@ -99,7 +110,8 @@ func Define[T any, P rowPtr[T]](o TableOptions[T]) TableDef {
 	return d
 }
 
-// WithPaths makes the events of tables carry the path of their row. path gets the states after and before the transaction.
+// WithPaths makes the events of tables carry the path of their row. path gets the states after and before the
+// transaction.
 func WithPaths(defs []TableDef, path func(row Row, readers ...Reader) string) []TableDef {
 	for i := range defs {
 		defs[i].path = path
@@ -124,7 +136,8 @@ func NewTables(defs ...TableDef) (*Tables, error) {
 		case d.row == nil:
 			return nil, fmt.Errorf("table %d of %d was not made by Define", i+1, len(defs))
 		case d.name == "" || strings.HasPrefix(d.name, "_") || strings.Contains(d.name, sep):
-			return nil, fmt.Errorf("the table of %v is called %q: a name is not empty, begins with no underscore and holds no NUL byte", d.row, d.name)
+			return nil, fmt.Errorf(
+				"the table of %v is called %q: a name is not empty, begins with no underscore and holds no NUL byte", d.row, d.name)
 		case t.defs[d.name] != nil:
 			return nil, fmt.Errorf("the table %s is defined twice: for %v and for %v", d.name, t.defs[d.name].row, d.row)
 		}

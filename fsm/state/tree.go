@@ -74,7 +74,9 @@ func (p *published) keys(table, rng string, max int) []string {
 // mergedKeys is keys for a range that may have tombstones and members on disk.
 func (p *published) mergedKeys(table, rng string, max int) (out []string) {
 	prefix := treeKey(nil, table, rng, "")
-	disk := newCursor(p.disk, diskMember, prefix, func(key, _ []byte) (string, error) { return string(key[len(prefix):]), nil })
+	disk := newCursor(p.disk, diskMember, prefix, func(key, _ []byte) (string, error) {
+		return string(key[len(prefix):]), nil
+	})
 	err := merged(entries(p.members, prefix), disk, func(key string) bool {
 		if len(out) < max {
 			out = append(out, key)
@@ -104,10 +106,11 @@ func (p *published) each(prefix string, f func(*record) error) (err error) {
 	if table, _, one := strings.Cut(prefix, sep); one && !p.layout.hasTable(table) {
 		disk = nil
 	}
-	failed := merged(entries(p.rows, []byte(prefix)), newCursor(disk, diskRow, []byte(prefix), decodeDiskRow), func(rec *record) bool {
-		err = f(rec)
-		return err == nil
-	})
+	failed := merged(entries(p.rows, []byte(prefix)),
+		newCursor(disk, diskRow, []byte(prefix), decodeDiskRow), func(rec *record) bool {
+			err = f(rec)
+			return err == nil
+		})
 	return cmp.Or(failed, err)
 }
 
@@ -155,8 +158,8 @@ type trees struct {
 
 func (p *published) change() trees { return trees{p.rows.Txn(), p.members.Txn(), p.layout} }
 
-// replace replaces old by rec. If old is nil, rec is a new row. If rec is nil, old is deleted. What may be on disk, or on
-// its way there, leaves a tombstone. replace returns by how much the write buffer grows. A deletion counts like the
+// replace replaces old by rec. If old is nil, rec is a new row. If rec is nil, old is deleted. What may be on disk, or
+// on its way there, leaves a tombstone. replace returns by how much the write buffer grows. A deletion counts like the
 // deleted row, so that the disk is freed soon.
 func (t trees) replace(old, rec *record) (buffered int64) {
 	if old != nil {

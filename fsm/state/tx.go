@@ -180,7 +180,13 @@ func (tx *Tx) Commit() (*Commit, error) {
 }
 
 func (tx *Tx) assemble() (*Commit, error) {
-	c := &Commit{Base: tx.base.Index(), Epoch: tx.base.Epoch(), Term: tx.opts.Term, Schema: tx.base.pub.schema, Actor: tx.opts.Actor}
+	c := &Commit{
+		Base:   tx.base.Index(),
+		Epoch:  tx.base.Epoch(),
+		Term:   tx.opts.Term,
+		Schema: tx.base.pub.schema,
+		Actor:  tx.opts.Actor,
+	}
 	size := 64 + len(c.Actor)
 	ofContents := 0
 	keys, err := tx.sealingKeys()
@@ -229,7 +235,8 @@ func (tx *Tx) assemble() (*Commit, error) {
 		return nil, &contentsError{tx.contents}
 	}
 	if size-ofContents > limit {
-		return nil, model.Errorf(model.TooLarge, "this changes %d bytes at once, but the maximum is %d: split the change", size-ofContents, limit)
+		return nil, model.Errorf(model.TooLarge, "this changes %d bytes at once, but the maximum is %d: split the change",
+			size-ofContents, limit)
 	}
 	fitPaths(c.Events, limit-size)
 	if _, err := rand.Read(c.ID[:]); err != nil {

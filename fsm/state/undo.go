@@ -14,7 +14,9 @@ const undoFormat byte = 1
 // can use it later and on other nodes. It omits the store's own tables and those in without. The record is not
 // encrypted: the caller must seal it.
 func Undo(tx *Tx, without ...string) []byte {
-	rows := tx.sorted(func(p *pending) bool { return !strings.HasPrefix(p.table, "_") && !slices.Contains(without, p.table) })
+	rows := tx.sorted(func(p *pending) bool {
+		return !strings.HasPrefix(p.table, "_") && !slices.Contains(without, p.table)
+	})
 	b := binary.AppendUvarint([]byte{undoFormat}, uint64(len(rows)))
 	for _, p := range rows {
 		b = appendText(appendText(b, p.table), p.key)

@@ -99,7 +99,8 @@ func (r *record) size() int64 { return int64(len(r.key) + len(r.value)) }
 
 // ownerOf returns the organization that a stored row belongs to, or "".
 func (s *Store) ownerOf(rec *record) string {
-	if def := s.tables.defs[rec.table]; (def != nil && def.unmetered) || (strings.HasPrefix(rec.table, "_") && !isContentTable(rec.table)) {
+	if def := s.tables.defs[rec.table]; (def != nil && def.unmetered) ||
+		(strings.HasPrefix(rec.table, "_") && !isContentTable(rec.table)) {
 		return ""
 	}
 	if domain, sealed := seal.DomainOf(rec.value); sealed {

@@ -72,16 +72,26 @@ func randomWrite(tx *state.Tx, rnd *rand.Rand, org string, i int) error {
 	case 0:
 		state.Delete[model.HostRow](tx, id)
 	case 1:
-		state.Delete[model.SettingRow](tx, (&model.SettingRow{Owner: model.Owner{Level: model.LevelOrganization, OrgID: org, ID: org}, Name: id}).Key())
+		state.Delete[model.SettingRow](tx, (&model.SettingRow{
+			Owner: model.Owner{Level: model.LevelOrganization, OrgID: org, ID: org},
+			Name:  id,
+		}).Key())
 	case 2:
-		return state.Put(tx, &model.HostRow{Object: model.Object{ID: id, OrgID: org, OwnerID: "env-" + org, Name: id}, Description: strings.Repeat("d", rnd.IntN(300))})
+		return state.Put(tx, &model.HostRow{
+			Object:      model.Object{ID: id, OrgID: org, OwnerID: "env-" + org, Name: id},
+			Description: strings.Repeat("d", rnd.IntN(300)),
+		})
 	case 3:
 		_, err := state.PutContent(tx, org, bytes.Repeat([]byte{byte(i), byte(rnd.IntN(3)), 7}, 1+rnd.IntN(2000)))
 		return err
 	case 4: // belongs to no organization
 		return state.Put(tx, &model.UserRow{ID: id, Username: id, Fullname: strings.Repeat("n", rnd.IntN(100))})
 	default:
-		return state.Put(tx, &model.SettingRow{Owner: model.Owner{Level: model.LevelOrganization, OrgID: org, ID: org}, Name: id, Value: fmt.Appendf(nil, "%q", strings.Repeat("v", rnd.IntN(700)))})
+		return state.Put(tx, &model.SettingRow{
+			Owner: model.Owner{Level: model.LevelOrganization, OrgID: org, ID: org},
+			Name:  id,
+			Value: fmt.Appendf(nil, "%q", strings.Repeat("v", rnd.IntN(700))),
+		})
 	}
 	return nil
 }
@@ -136,7 +146,9 @@ func replay(t *testing.T, st *state.Store, log []*state.Commit, index uint64, mo
 }
 
 func TestSealedSize(t *testing.T) {
-	for _, domain := range []string{"", "o", strings.Repeat("d", 127), strings.Repeat("d", 128), strings.Repeat("d", 40_000)} {
+	for _, domain := range []string{
+		"", "o", strings.Repeat("d", 127), strings.Repeat("d", 128), strings.Repeat("d", 40_000),
+	} {
 		k := seal.NewDataKey(domain)
 		for _, n := range []int{0, 1, 1000} {
 			value := k.Seal(make([]byte, n), seal.Place{Table: "t", Key: "k"})

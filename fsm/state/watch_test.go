@@ -18,13 +18,21 @@ func TestWatchWakesOnlyForChangedReads(t *testing.T) {
 		fn    func(v *state.View)
 		wakes []string
 	}{
-		"row":      {func(v *state.View) { state.Get[item](v, "in") }, []string{"edit member", "rename member", "delete member", "move member"}},
-		"absent":   {func(v *state.View) { state.Get[item](v, "new") }, []string{"create member"}},
-		"members":  {func(v *state.View) { state.Keys[item](v, "env/e") }, []string{"create member", "delete member", "move member"}},
-		"how many": {func(v *state.View) { state.Exceeds[item](v, "env/e", 0) }, []string{"create member", "delete member", "move member"}},
-		"content":  {func(v *state.View) { state.List[item](v, "env/e") }, []string{"edit member", "rename member", "create member", "delete member", "move member"}},
-		"name":     {func(v *state.View) { state.Find[item](v, "name/e/new") }, []string{"create member"}},
-		"parent":   {func(v *state.View) { state.VersionOf[env](v, "e") }, []string{"edit parent", "delete parent"}},
+		"row": {func(v *state.View) {
+			state.Get[item](v, "in")
+		}, []string{"edit member", "rename member", "delete member", "move member"}},
+		"absent": {func(v *state.View) { state.Get[item](v, "new") }, []string{"create member"}},
+		"members": {func(v *state.View) {
+			state.Keys[item](v, "env/e")
+		}, []string{"create member", "delete member", "move member"}},
+		"how many": {func(v *state.View) {
+			state.Exceeds[item](v, "env/e", 0)
+		}, []string{"create member", "delete member", "move member"}},
+		"content": {func(v *state.View) {
+			state.List[item](v, "env/e")
+		}, []string{"edit member", "rename member", "create member", "delete member", "move member"}},
+		"name":   {func(v *state.View) { state.Find[item](v, "name/e/new") }, []string{"create member"}},
+		"parent": {func(v *state.View) { state.VersionOf[env](v, "e") }, []string{"edit parent", "delete parent"}},
 	}
 	for change, fn := range changes {
 		t.Run(change, func(t *testing.T) {
@@ -42,7 +50,10 @@ func TestWatchWakesOnlyForChangedReads(t *testing.T) {
 					names = append(names, name)
 					var err error
 					results[name] = &err
-					go func() { err = ws.Wait(ctx); done <- name }()
+					go func() {
+						err = ws.Wait(ctx)
+						done <- name
+					}()
 				}
 				synctest.Wait() // all wait
 				update(t, db, fn)
@@ -110,7 +121,10 @@ func TestReadsDuringWaitAreNotWatched(t *testing.T) {
 		go func() { waited <- ws.Wait(ctx) }()
 		synctest.Wait()
 		read := make(chan bool, 1)
-		go func() { _, ok := state.Get[item](v, "b"); read <- ok }()
+		go func() {
+			_, ok := state.Get[item](v, "b")
+			read <- ok
+		}()
 		synctest.Wait()
 		select {
 		case ok := <-read:

@@ -1,4 +1,5 @@
-// Package allow names what the owner of a machine can let the server do there. Agents decide with it, and the server predicts their refusals.
+// Package allow names what the owner of a machine can let the server do there. Agents decide with it, and the server
+// predicts their refusals.
 package allow
 
 import (

@@ -1,5 +1,5 @@
-// Package atomicfile replaces Muster's own files. Readers see the old or the new content, never a part, and the new content
-// survives a power failure once the call has returned. Files of managed machines are written by agent/sys.
+// Package atomicfile replaces Muster's own files. Readers see the old or the new content, never a part, and the new
+// content survives a power failure once the call has returned. Files of managed machines are written by agent/sys.
 package atomicfile
 
 import (
@@ -28,8 +28,9 @@ func Write(path string, data []byte) error {
 	return Commit(f, path)
 }
 
-// Commit closes the temporary file f and renames it to path, which must be on the same file system. It deletes f if that fails.
-// After an error of the last step, the sync of the directory, path has the new content but may lose it in a power failure.
+// Commit closes the temporary file f and renames it to path, which must be on the same file system. It deletes f if
+// that fails. After an error of the last step, the sync of the directory, path has the new content but may lose it in a
+// power failure.
 func Commit(f *os.File, path string) error {
 	err := errors.Join(f.Sync(), f.Close())
 	if err == nil {
@@ -49,8 +50,8 @@ func Discard(f *os.File) {
 	_ = os.Remove(f.Name())
 }
 
-// SyncDir makes the creations, renames and deletions in a directory durable. It does nothing where a directory cannot be
-// synced: on Windows, on some network file systems, and without the right to read it.
+// SyncDir makes the creations, renames and deletions in a directory durable. It does nothing where a directory cannot
+// be synced: on Windows, on some network file systems, and without the right to read it.
 func SyncDir(dir string) error {
 	if runtime.GOOS == "windows" {
 		return nil

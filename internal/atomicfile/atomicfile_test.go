@@ -19,7 +19,8 @@ func TestWriteIgnoresLeftoverOfCrash(t *testing.T) {
 	dir := t.TempDir()
 	path := filepath.Join(dir, "key")
 	other := filepath.Join(t.TempDir(), "other")
-	must(t, errors.Join(os.WriteFile(path, []byte("old"), 0o644), os.WriteFile(other, []byte("other"), 0o644), os.Symlink(other, path+".new")))
+	must(t, errors.Join(os.WriteFile(path, []byte("old"), 0o644),
+		os.WriteFile(other, []byte("other"), 0o644), os.Symlink(other, path+".new")))
 	must(t, Write(path, []byte("new")))
 	info, err := os.Lstat(path)
 	must(t, err)

@@ -18,7 +18,8 @@ func TestWriteSyncsFileAndDirectory(t *testing.T) {
 		return
 	}
 	dir := t.TempDir()
-	cmd := exec.Command("strace", "-f", "-y", "-e", "trace=fsync,/^rename", "-e", "signal=none", os.Args[0], "-test.run=^"+t.Name()+"$")
+	cmd := exec.Command("strace", "-f", "-y", "-e", "trace=fsync,/^rename", "-e",
+		"signal=none", os.Args[0], "-test.run=^"+t.Name()+"$")
 	cmd.Env = append(os.Environ(), variable+"="+filepath.Join(dir, "file"))
 	calls, err := cmd.CombinedOutput()
 	quoted := regexp.QuoteMeta(dir)

@@ -30,7 +30,9 @@ type Archive struct {
 
 func archives() Definition {
 	return Definition{
-		Name: "archives", Noun: "archive", New: func() Attributes { return new(Archive) },
+		Name:    "archives",
+		Noun:    "archive",
+		New:     func() Attributes { return new(Archive) },
 		Example: `{"path": "/opt/shop", "source": "/var/cache/shop-1.4.tar.gz", "strip": 1}`,
 	}
 }
@@ -72,7 +74,8 @@ func (a *Archive) Validate(string) error {
 		return errors.New("path must not contain #")
 	case a.Checksum != "" && !archiveChecksum.MatchString(a.Checksum):
 		return errors.New("checksum must be sha256: or sha512: and the digits that sha256sum or sha512sum prints")
-	case a.File != "" && (path.Base(a.File) != a.File || !fs.ValidPath(a.File) || a.File == "." || a.Strip != 0 || len(a.Exclude) > 0):
+	case a.File != "" &&
+		(path.Base(a.File) != a.File || !fs.ValidPath(a.File) || a.File == "." || a.Strip != 0 || len(a.Exclude) > 0):
 		return errors.New("file must be a name without a directory, and goes with neither strip nor exclude")
 	case a.Mode != "" && (a.File == "" || !downloadMode.MatchString(a.Mode)):
 		return errors.New("mode needs file, and three octal digits that let only the owner write, such as 755")
@@ -90,7 +93,8 @@ func (a *Archive) Validate(string) error {
 		return checkPath("source", a.Source)
 	}
 	switch u, err := url.Parse(a.Source); {
-	case err != nil || u.Host == "" || (u.Scheme != "http" && u.Scheme != "https") || strings.ContainsFunc(a.Source, unicode.IsSpace):
+	case err != nil || u.Host == "" || (u.Scheme != "http" && u.Scheme != "https") ||
+		strings.ContainsFunc(a.Source, unicode.IsSpace):
 		return errors.New("source must be an absolute path, or an http or https URL")
 	case u.User != nil:
 		return errors.New("source contains credentials: state them as username and password")

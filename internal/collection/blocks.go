@@ -23,7 +23,9 @@ type Block struct {
 
 func blocks() Definition {
 	return Definition{
-		Name: "blocks", Noun: "block", New: func() Attributes { return new(Block) },
+		Name:    "blocks",
+		Noun:    "block",
+		New:     func() Attributes { return new(Block) },
 		Example: `{"path": "/etc/ssh/ssh_config", "content": "Host backup\n  User shop\n", "before": "^Host \\*"}`,
 	}
 }

@@ -15,7 +15,9 @@ type Certificate struct {
 
 func certificates() Definition {
 	return Definition{
-		Name: "certificates", Noun: "certificate", New: func() Attributes { return new(Certificate) },
+		Name: "certificates",
+		Noun: "certificate",
+		New:  func() Attributes { return new(Certificate) },
 		Example: `{"content": "` +
 			`-----BEGIN CERTIFICATE-----\n` +
 			`MIIBBjCBuaADAgECAgEBMAUGAytlcDASMRAwDgYDVQQDDAdFeGFtcGxlMCAXDTI2\n` +

@@ -35,7 +35,9 @@ type Command struct {
 
 func commands() Definition {
 	return Definition{
-		Name: Commands, Noun: "command", New: func() Attributes { return new(Command) },
+		Name:    Commands,
+		Noun:    "command",
+		New:     func() Attributes { return new(Command) },
 		Example: `{"user": "postgres", "environment": {"DB": "shop"}, "check": "psql \"$DB\" -c 'select 1'", "run": "createdb \"$DB\""}`,
 	}
 }

@@ -23,7 +23,9 @@ type CronEntry struct {
 
 func cron() Definition {
 	return Definition{
-		Name: "cron", Noun: "cron entry", New: func() Attributes { return new(CronEntry) },
+		Name:    "cron",
+		Noun:    "cron entry",
+		New:     func() Attributes { return new(CronEntry) },
 		Example: `{"schedule": "30 2 * * mon-fri", "command": "tar czf /var/backups/shop-$(date +%F).tgz /srv/shop"}`,
 	}
 }
@@ -33,12 +35,14 @@ func (c *CronEntry) ID(name string) string { return cmp.Or(c.User, "root") + "#"
 
 // Validate implements Attributes.
 func (c *CronEntry) Validate(string) error {
-	if err := cmp.Or(checkLogin(c.User), checkOneLine("command", c.Command), checkVariables(c.Environment)); err != nil || c.Ensure == "absent" {
+	if err := cmp.Or(checkLogin(c.User), checkOneLine("command", c.Command), checkVariables(c.Environment)); err != nil ||
+		c.Ensure == "absent" {
 		return err
 	}
 	for name, value := range c.Environment {
 		if len(name)+len(value) > maxCronText || (strings.Contains(value, `"`) && strings.Contains(value, "'")) {
-			return fmt.Errorf("environment: cron cannot read %.40s, which has both kinds of quotes or more than %d bytes", name, maxCronText)
+			return fmt.Errorf("environment: cron cannot read %.40s, which has both kinds of quotes or more than %d bytes",
+				name, maxCronText)
 		}
 	}
 	switch command := strings.TrimSpace(c.Command); {
@@ -47,7 +51,8 @@ func (c *CronEntry) Validate(string) error {
 	case len(command)+strings.Count(command, "%") > maxCronText:
 		return fmt.Errorf("command is longer than %d bytes: put it into a script", maxCronText)
 	case strings.Contains(command, `\\`) || strings.HasSuffix(command, `\`):
-		return errors.New("command has a double or final backslash, which versions of cron read differently: put it into a script")
+		return errors.New(
+			"command has a double or final backslash, which versions of cron read differently: put it into a script")
 	}
 	return checkCronSchedule(strings.Fields(c.Schedule))
 }
@@ -66,7 +71,8 @@ func checkCronSchedule(fields []string) error {
 	} {
 		for item := range strings.SplitSeq(fields[i], ",") {
 			if !f.accepts(item) {
-				return fmt.Errorf("schedule: the %s must be a list of *, N, N-M, */STEP or N-M/STEP, from %d to %d", f.name, f.first, f.last)
+				return fmt.Errorf("schedule: the %s must be a list of *, N, N-M, */STEP or N-M/STEP, from %d to %d",
+					f.name, f.first, f.last)
 			}
 		}
 	}

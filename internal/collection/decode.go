@@ -52,8 +52,10 @@ func checkTags(v reflect.Value) error {
 				return fmt.Errorf("attribute %q is missing", name)
 			}
 			known := f.Tag.Get("enum")
-			if known != "" && value.Kind() == reflect.String && !value.IsZero() && !slices.Contains(strings.Split(known, ","), value.String()) {
-				return fmt.Errorf("%s %.40q is not known; use one of %s", name, value.String(), strings.ReplaceAll(known, ",", ", "))
+			if known != "" && value.Kind() == reflect.String && !value.IsZero() &&
+				!slices.Contains(strings.Split(known, ","), value.String()) {
+				return fmt.Errorf("%s %.40q is not known; use one of %s",
+					name, value.String(), strings.ReplaceAll(known, ",", ", "))
 			}
 			if err := checkTags(value); err != nil {
 				return err
@@ -63,8 +65,8 @@ func checkTags(v reflect.Value) error {
 	return nil
 }
 
-// checkPath returns an error unless an attribute is an absolute, clean path below the root. Paths are not cleaned, since a resource would
-// then have two ids.
+// checkPath returns an error unless an attribute is an absolute, clean path below the root. Paths are not cleaned,
+// since a resource would then have two ids.
 func checkPath(attribute, name string) error {
 	switch {
 	case !path.IsAbs(name) || name == "/":

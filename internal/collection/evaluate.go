@@ -9,8 +9,8 @@ import (
 // Evaluator returns the value of a template as JSON.
 type Evaluator func(template string) (json.RawMessage, error)
 
-// Evaluate returns a decoded JSON value with the values of its templates, converted for the type t into which it will be decoded. t may be
-// nil. A template that gives null is left out. The results are data: they are not evaluated again.
+// Evaluate returns a decoded JSON value with the values of its templates, converted for the type t into which it will
+// be decoded. t may be nil. A template that gives null is left out. The results are data: they are not evaluated again.
 func Evaluate(value any, t reflect.Type, evaluate Evaluator) (_ any, err error) {
 	value = MapTexts(value, func(text string) any {
 		if err != nil || !IsTemplate(text) {
@@ -32,8 +32,8 @@ func Evaluate(value any, t reflect.Type, evaluate Evaluator) (_ any, err error) 
 // omitted stands for a template that gives null.
 type omitted struct{}
 
-// convert adapts a value to a type: a number or boolean becomes a string where one is needed, a string is read as JSON where none is, and
-// a list in a list of strings adds its elements. The decoder reports what still does not fit.
+// convert adapts a value to a type: a number or boolean becomes a string where one is needed, a string is read as JSON
+// where none is, and a list in a list of strings adds its elements. The decoder reports what still does not fit.
 func convert(value any, t reflect.Type) any {
 	for t != nil && t.Kind() == reflect.Pointer {
 		t = t.Elem()

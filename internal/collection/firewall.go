@@ -16,7 +16,8 @@ const (
 	maxFirewallOrder = 1000
 )
 
-// Firewall is a set of rules in the nftables table "inet muster". Its name identifies it among those of all applications of a host.
+// Firewall is a set of rules in the nftables table "inet muster". Its name identifies it among those of all
+// applications of a host.
 type Firewall struct {
 	Ensure string          `json:"ensure,omitempty" enum:"present,absent"` // whether the rules exist
 	Order  *int            `json:"order,omitempty"`                        // from 0 to 1000: sets with lower numbers come first; default 500
@@ -44,7 +45,9 @@ type FirewallRule struct {
 
 func firewall() Definition {
 	return Definition{
-		Name: "firewall", Noun: "firewall rule set", New: func() Attributes { return new(Firewall) },
+		Name:    "firewall",
+		Noun:    "firewall rule set",
+		New:     func() Attributes { return new(Firewall) },
 		Example: `{"rules": [{"action": "accept", "protocol": "tcp", "ports": [22, 443]}], "policy": {"input": "drop"}}`,
 	}
 }
@@ -74,7 +77,8 @@ func (f *Firewall) Validate(id string) error {
 
 func (r FirewallRule) validate() error {
 	switch {
-	case r.Ports != nil && len(r.Ports) == 0, r.Sources != nil && len(r.Sources) == 0, r.Destinations != nil && len(r.Destinations) == 0:
+	case r.Ports != nil && len(r.Ports) == 0, r.Sources != nil && len(r.Sources) == 0,
+		r.Destinations != nil && len(r.Destinations) == 0:
 		return errors.New("ports, sources and destinations cannot be empty lists: leave them out to match everything")
 	case r.Ports != nil && !slices.Contains([]string{"", "tcp", "udp", "sctp"}, r.Protocol):
 		return errors.New("ports need the protocol tcp, udp or sctp")

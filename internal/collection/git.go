@@ -26,7 +26,9 @@ type Checkout struct {
 
 func git() Definition {
 	return Definition{
-		Name: "git", Noun: "checkout", New: func() Attributes { return new(Checkout) },
+		Name:    "git",
+		Noun:    "checkout",
+		New:     func() Attributes { return new(Checkout) },
 		Example: `{"path": "/srv/shop", "url": "https://git.example.org/shop.git", "revision": "v1.4"}`,
 	}
 }
@@ -36,7 +38,8 @@ func (c *Checkout) ID(string) string { return c.Path }
 
 var (
 	// gitURL matches a URL, a path, and [user@]host:path. No part that git passes to ssh begins like an option.
-	gitURL      = regexp.MustCompile(`^((https?|ssh|git)://(\w[^@/]*@)?[\w\[][^@/]*/.*|(file://)?/.+|(\w[\w.-]*@)?\w[\w.-]*:/?[\w~.].*)$`)
+	gitURL = regexp.MustCompile(
+		`^((https?|ssh|git)://(\w[^@/]*@)?[\w\[][^@/]*/.*|(file://)?/.+|(\w[\w.-]*@)?\w[\w.-]*:/?[\w~.].*)$`)
 	gitRevision = regexp.MustCompile(`^[\pL\w][\pL\w./+@#=,-]*$`) // a counted repetition of all letters would take 7 MB
 )
 
@@ -47,7 +50,8 @@ func (c *Checkout) Validate(string) error {
 	}
 	u, err := url.Parse(c.URL)
 	switch {
-	case c.Revision != "" && (len(c.Revision) > 255 || !gitRevision.MatchString(c.Revision) || strings.Contains(c.Revision, "..")):
+	case c.Revision != "" &&
+		(len(c.Revision) > 255 || !gitRevision.MatchString(c.Revision) || strings.Contains(c.Revision, "..")):
 		return errors.New("revision must be the name of a branch or tag, or the id of a commit")
 	case c.Depth < 0:
 		return errors.New("depth must not be negative")
@@ -56,7 +60,8 @@ func (c *Checkout) Validate(string) error {
 	case c.Ensure == "absent":
 		return nil
 	case !gitURL.MatchString(c.URL) || (err != nil && strings.Contains(c.URL, "://")):
-		return errors.New("url must begin with https://, http://, ssh://, git://, file:// or /, or be like git@example.org:shop.git")
+		return errors.New(
+			"url must begin with https://, http://, ssh://, git://, file:// or /, or be like git@example.org:shop.git")
 	case err == nil && u.User != nil && (u.Scheme != "ssh" || strings.Contains(u.User.String(), ":")):
 		return errors.New("url contains credentials: state them as username and password")
 	case c.Password != "" && (err != nil || (u.Scheme != "http" && u.Scheme != "https")):

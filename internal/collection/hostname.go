@@ -9,7 +9,10 @@ type Hostname struct {
 
 func hostname() Definition {
 	return Definition{
-		Name: "hostname", Noun: "hostname", Early: true, New: func() Attributes { return new(Hostname) },
+		Name:    "hostname",
+		Noun:    "hostname",
+		Early:   true,
+		New:     func() Attributes { return new(Hostname) },
 		Example: `{"name": "shop.example.com"}`,
 	}
 }

@@ -19,7 +19,10 @@ type HostsEntry struct {
 
 func hosts() Definition {
 	return Definition{
-		Name: "hosts", Noun: "hosts entry", Early: true, New: func() Attributes { return new(HostsEntry) },
+		Name:    "hosts",
+		Noun:    "hosts entry",
+		Early:   true,
+		New:     func() Attributes { return new(HostsEntry) },
 		Example: `{"name": "db.example.com", "addresses": ["192.0.2.7"], "aliases": ["db"]}`,
 	}
 }

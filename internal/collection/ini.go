@@ -21,7 +21,9 @@ type INIKey struct {
 
 func ini() Definition {
 	return Definition{
-		Name: "ini", Noun: "INI key", New: func() Attributes { return new(INIKey) },
+		Name:    "ini",
+		Noun:    "INI key",
+		New:     func() Attributes { return new(INIKey) },
 		Example: `{"path": "/etc/php.ini", "section": "PHP", "key": "memory_limit", "value": "256M"}`,
 	}
 }

@@ -26,7 +26,9 @@ type Line struct {
 
 func lines() Definition {
 	return Definition{
-		Name: "lines", Noun: "line", New: func() Attributes { return new(Line) },
+		Name:    "lines",
+		Noun:    "line",
+		New:     func() Attributes { return new(Line) },
 		Example: `{"path": "/etc/ssh/sshd_config", "match": "^#?PermitRootLogin ", "line": "PermitRootLogin no", "before": "^Match "}`,
 	}
 }
@@ -67,7 +69,8 @@ func checkLinePattern(attribute, text string) error {
 	if _, err := pattern.Cost(text, maxLinePattern); errors.Is(err, pattern.ErrTooLarge) {
 		return fmt.Errorf("%s: %w", attribute, err)
 	} else if err != nil {
-		return fmt.Errorf("%s is not a regular expression in the syntax of RE2, which has no lookahead or backreferences", attribute)
+		return fmt.Errorf("%s is not a regular expression in the syntax of RE2, which has no lookahead or backreferences",
+			attribute)
 	}
 	return checkOneLine(attribute, text)
 }

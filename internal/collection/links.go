@@ -20,7 +20,9 @@ type Link struct {
 
 func links() Definition {
 	return Definition{
-		Name: "links", Noun: "link", New: func() Attributes { return new(Link) },
+		Name:    "links",
+		Noun:    "link",
+		New:     func() Attributes { return new(Link) },
 		Example: `{"path": "/srv/shop/current", "target": "releases/42"}`,
 	}
 }

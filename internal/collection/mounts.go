@@ -22,7 +22,10 @@ type Mount struct {
 
 func mounts() Definition {
 	return Definition{
-		Name: "mounts", Noun: "mount", Early: true, New: func() Attributes { return new(Mount) },
+		Name:    "mounts",
+		Noun:    "mount",
+		Early:   true,
+		New:     func() Attributes { return new(Mount) },
 		Example: `{"path": "/srv/cache", "device": "tmpfs", "fstype": "tmpfs", "options": "size=64m,noexec"}`,
 	}
 }
@@ -37,7 +40,8 @@ func (m *Mount) HasOption(option string) bool {
 
 // Validate implements Attributes.
 func (m *Mount) Validate(string) error {
-	if err := cmp.Or(checkPath("path", m.Path), checkOneLine("device", m.Device), checkOneLine("options", m.Options)); err != nil || m.Ensure == "absent" {
+	if err := cmp.Or(checkPath("path", m.Path), checkOneLine("device", m.Device),
+		checkOneLine("options", m.Options)); err != nil || m.Ensure == "absent" {
 		return err
 	}
 	switch {
@@ -48,7 +52,8 @@ func (m *Mount) Validate(string) error {
 	case m.Options != "" && !matchesWhole(`(\w[^,]*,)+`, m.Options+","):
 		return errors.New("options must be separated by single commas, without spaces")
 	case matchesWhole(`(.*,)?(pass|password2?|secret)=.*`, m.Options):
-		return errors.New("options contain a password, which every user could read: name a file with credentials= or secretfile=")
+		return errors.New(
+			"options contain a password, which every user could read: name a file with credentials= or secretfile=")
 	case slices.ContainsFunc([]string{"remount", "move", "rbind"}, m.HasOption):
 		return errors.New("options cannot contain remount, move or rbind")
 	case m.Dump < 0 || m.Dump > 1 || m.Pass < 0 || m.Pass > 2:

@@ -7,8 +7,8 @@ import (
 	"strings"
 )
 
-// SecretsMember is the member of a step's wanted attributes that holds its Secrets. It travels with the attributes, so that no copy of
-// them lacks it, and collections refuse attributes from which it was not cut.
+// SecretsMember is the member of a step's wanted attributes that holds its Secrets. It travels with the attributes, so
+// that no copy of them lacks it, and collections refuse attributes from which it was not cut.
 const SecretsMember = "_secret"
 
 // Mask stands for a secret in what an agent reports.
@@ -46,8 +46,8 @@ func CutSecrets(want json.RawMessage) (json.RawMessage, Secrets) {
 	return encode(given), s
 }
 
-// MaskState returns an expected or observed state without secrets. Attributes that were not stated are masked too: they may be derived
-// from a secret, like a digest. The exceptions are "edits", which has names of files, and Differs.
+// MaskState returns an expected or observed state without secrets. Attributes that were not stated are masked too: they
+// may be derived from a secret, like a digest. The exceptions are "edits", which has names of files, and Differs.
 func (s Secrets) MaskState(state map[string]any) map[string]any {
 	if len(s.Attributes) == 0 || state == nil {
 		return state
@@ -61,7 +61,8 @@ func (s Secrets) MaskState(state map[string]any) map[string]any {
 			out[name] = Mask
 		case isBool:
 			out[name] = value
-		case (name == "edits" || name == Differs || slices.Contains(s.public, name)) && decodeExact(encode(value), &plain) == nil:
+		case (name == "edits" || name == Differs || slices.Contains(s.public, name)) &&
+			decodeExact(encode(value), &plain) == nil:
 			out[name] = MapTexts(plain, func(text string) any { return s.MaskText(text) })
 		default:
 			out[name] = Mask
@@ -70,7 +71,8 @@ func (s Secrets) MaskState(state map[string]any) map[string]any {
 	return out
 }
 
-// maskedPart is the length in bytes from which a part of a secret is masked. Tools quote, split and shorten what they print.
+// maskedPart is the length in bytes from which a part of a secret is masked. Tools quote, split and shorten what they
+// print.
 const maskedPart = 6
 
 // MaskText replaces the secrets in a string, and their longer parts.

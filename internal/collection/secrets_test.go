@@ -9,11 +9,18 @@ import (
 )
 
 func TestSecretsAreCutAndMasked(t *testing.T) {
-	want, s := CutSecrets([]byte(`{"line": "pw=q\"z correct-horse", "path": "/a", "_secret": {"attributes": ["line"], "texts": ["q\"z"]}}`))
+	want, s := CutSecrets(
+		[]byte(`{"line": "pw=q\"z correct-horse", "path": "/a", "_secret": {"attributes": ["line"], "texts": ["q\"z"]}}`))
 	if strings.Contains(string(want), SecretsMember) || !strings.Contains(string(want), "horse") {
 		t.Errorf("the collection gets %s", want)
 	}
-	state := s.MaskState(map[string]any{"line": "an older secret", "digest": "12ab", "edits": []string{"f"}, "path": "/a", "present": true})
+	state := s.MaskState(map[string]any{
+		"line":    "an older secret",
+		"digest":  "12ab",
+		"edits":   []string{"f"},
+		"path":    "/a",
+		"present": true,
+	})
 	if got := fmt.Sprint(state); got != "map[digest:*** edits:[f] line:*** path:/a present:true]" {
 		t.Errorf("the state is %s", got)
 	}

@@ -19,7 +19,9 @@ type SSHKeys struct {
 
 func sshKeys() Definition {
 	return Definition{
-		Name: "sshkeys", Noun: "set of SSH keys", New: func() Attributes { return new(SSHKeys) },
+		Name:    "sshkeys",
+		Noun:    "set of SSH keys",
+		New:     func() Attributes { return new(SSHKeys) },
 		Example: `{"user": "deploy", "keys": ["ssh-ed25519 AAAAC3NzaC1lZDI1NTE5AAAAIAABAgMEBQYHCAkKCwwNDg8QERITFBUWFxgZGhscHR4f ci"]}`,
 	}
 }

@@ -13,7 +13,9 @@ type Sudoers struct {
 
 func sudoers() Definition {
 	return Definition{
-		Name: "sudoers", Noun: "sudoers file", New: func() Attributes { return new(Sudoers) },
+		Name:    "sudoers",
+		Noun:    "sudoers file",
+		New:     func() Attributes { return new(Sudoers) },
 		Example: `{"content": "deploy ALL=(root) NOPASSWD: /usr/bin/systemctl restart shop"}`,
 	}
 }

@@ -16,7 +16,9 @@ type Sysctl struct {
 
 func sysctl() Definition {
 	return Definition{
-		Name: "sysctl", Noun: "kernel parameter", New: func() Attributes { return new(Sysctl) },
+		Name:    "sysctl",
+		Noun:    "kernel parameter",
+		New:     func() Attributes { return new(Sysctl) },
 		Example: `{"key": "net.ipv4.ip_forward", "value": "1"}`,
 	}
 }

@@ -41,7 +41,8 @@ func MapTexts(v any, replace func(text string) any) any {
 	return mapTyped(v, nil, func(text string, _ reflect.Type) any { return replace(text) })
 }
 
-// mapTyped is MapTexts for a value that will be decoded into type t. replace gets the type of each place, or nil if it is unknown.
+// mapTyped is MapTexts for a value that will be decoded into type t. replace gets the type of each place, or nil if it
+// is unknown.
 func mapTyped(v any, t reflect.Type, replace func(text string, t reflect.Type) any) any {
 	for t != nil && t.Kind() == reflect.Pointer {
 		t = t.Elem()
@@ -104,9 +105,11 @@ func (d Definition) IsScript(attribute string) bool {
 	return d.field(attribute).Tag.Get("script") != ""
 }
 
-// Render returns the value of an attribute with its templates rendered. Where the attribute has no text, such as for a number or a
-// list, the result of a template is read as JSON. For the zero Definition, all results are strings.
-func (d Definition) Render(attribute string, value any, render func(template string) (string, error)) (_ any, err error) {
+// Render returns the value of an attribute with its templates rendered. Where the attribute has no text, such as for a
+// number or a list, the result of a template is read as JSON. For the zero Definition, all results are strings.
+func (d Definition) Render(
+	attribute string, value any, render func(template string) (string, error),
+) (_ any, err error) {
 	value = mapTyped(value, d.field(attribute).Type, func(text string, t reflect.Type) any {
 		if err != nil || !IsTemplate(text) {
 			return text
@@ -139,18 +142,20 @@ func encode(v any) json.RawMessage {
 	return data
 }
 
-// Check validates attributes as they stand in an application. templated names those that contain templates: their values are validated
-// only when they are rendered.
+// Check validates attributes as they stand in an application. templated names those that contain templates: their
+// values are validated only when they are rendered.
 func (d Definition) Check(id string, given map[string]any, templated []string) error {
 	shapes := maps.Clone(given)
 	for _, name := range slices.Sorted(maps.Keys(given)) {
 		switch isTemplate := slices.Contains(templated, name); {
 		case isTemplate && d.field(name).Tag.Get("id") != "":
-			return fmt.Errorf(`attribute %q identifies the %s, so it cannot be a template: write its value, or add "verbatim": true to keep the text as it is`, name, d.Noun)
+			return fmt.Errorf(
+				`attribute %q identifies the %s, so it cannot be a template: write its value, or add "verbatim": true to keep the text as it is`, name, d.Noun)
 		case isTemplate:
 			shapes[name] = MapTexts(given[name], nullIfTemplate)
 		case d.IsSecret(name) && given[name] != "":
-			return fmt.Errorf("attribute %q would be visible to all who may read the application: put it into a secret setting, and write ${KEY} here", name)
+			return fmt.Errorf("attribute %q would be visible to all who may read the application: "+
+				"put it into a secret setting, and write ${KEY} here", name)
 		}
 	}
 	if len(templated) == 0 {
@@ -169,8 +174,8 @@ func nullIfTemplate(text string) any {
 	return text
 }
 
-// checkLiterals validates the attributes without templates. Those of the example stand in for the others, so an error counts only if
-// it is about a literal attribute alone.
+// checkLiterals validates the attributes without templates. Those of the example stand in for the others, so an error
+// counts only if it is about a literal attribute alone.
 func (d Definition) checkLiterals(id string, given map[string]any, templated []string) error {
 	example, _ := ParseObject([]byte(d.Example))
 	trial := maps.Clone(given)

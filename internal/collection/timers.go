@@ -19,7 +19,9 @@ type Timer struct {
 
 func timers() Definition {
 	return Definition{
-		Name: "timers", Noun: "timer", New: func() Attributes { return new(Timer) },
+		Name:    "timers",
+		Noun:    "timer",
+		New:     func() Attributes { return new(Timer) },
 		Example: `{"calendar": "Mon..Fri 02:30", "command": ["/usr/local/bin/backup", "--all"], "persistent": true}`,
 	}
 }
@@ -35,7 +37,8 @@ func (t *Timer) Validate(string) error {
 	case !matchesWhole(`[\w*@][\w *,./:~+-]*`, t.Calendar):
 		return errors.New(`calendar must be an event of systemd.time(7), such as "daily" or "Mon..Fri 02:30"`)
 	case len(t.Command) == 0 || !matchesWhole(`\w[\w.+-]*|/[^"'\\$[:cntrl:]]+`, t.Command[0]):
-		return errors.New("command must begin with the name or the absolute path of a program; each argument is an item of its own")
+		return errors.New(
+			"command must begin with the name or the absolute path of a program; each argument is an item of its own")
 	case strings.Contains(strings.Join(t.Command, ""), "\x00"):
 		return errors.New("command contains a NUL character")
 	}

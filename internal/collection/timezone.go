@@ -9,7 +9,9 @@ type Timezone struct {
 
 func timezone() Definition {
 	return Definition{
-		Name: "timezone", Noun: "time zone", New: func() Attributes { return new(Timezone) },
+		Name:    "timezone",
+		Noun:    "time zone",
+		New:     func() Attributes { return new(Timezone) },
 		Example: `{"zone": "Europe/Brussels"}`,
 	}
 }

@@ -30,17 +30,19 @@ func New(allow []netip.Prefix, option string) *Dialer {
 	return &Dialer{Resolve: resolve, Dial: (&net.Dialer{Timeout: dialTimeout}).DialContext, allow: allow, option: option}
 }
 
-// ForbiddenError means that a host has no address, or one that is neither public nor allowed. It does not say which, since that would reveal
-// the names of the site's network.
+// ForbiddenError means that a host has no address, or one that is neither public nor allowed. It does not say which,
+// since that would reveal the names of the site's network.
 type ForbiddenError struct{ host, option string }
 
 // Error implements error.
 func (e *ForbiddenError) Error() string {
-	return fmt.Sprintf("%s is not public, or does not exist: check the name; the site's configuration must allow private addresses (%s)", e.host, e.option)
+	return fmt.Sprintf(
+		"%s is not public, or does not exist: check the name; the site's configuration must allow private addresses (%s)",
+		e.host, e.option)
 }
 
-// DialContext resolves a name, checks all its addresses, and connects to one of them. Tenants read its errors and those of the connection,
-// so they have no address: not that of the name, of the resolver or of this node.
+// DialContext resolves a name, checks all its addresses, and connects to one of them. Tenants read its errors and those
+// of the connection, so they have no address: not that of the name, of the resolver or of this node.
 func (d *Dialer) DialContext(ctx context.Context, network, address string) (net.Conn, error) {
 	host, port, err := net.SplitHostPort(address)
 	if err != nil {
@@ -130,13 +132,15 @@ func embeddedIPv4(a netip.Addr) (netip.Addr, bool) {
 // not know.
 func reserved() []string {
 	return []string{
-		"0.0.0.0/8", "100.64.0.0/10", "192.0.0.0/24", "192.0.2.0/24", "192.88.99.0/24", "198.18.0.0/15", "198.51.100.0/24", "203.0.113.0/24", "240.0.0.0/4",
+		"0.0.0.0/8", "100.64.0.0/10", "192.0.0.0/24", "192.0.2.0/24", "192.88.99.0/24", "198.18.0.0/15",
+		"198.51.100.0/24", "203.0.113.0/24", "240.0.0.0/4",
 		"::/96", "64:ff9b:1::/48", "100::/64", "2001::/23", "2001:db8::/32", "3fff::/20", "5f00::/16", "fec0::/10",
 	}
 }
 
 func isPublic(a netip.Addr) bool {
-	if !a.IsGlobalUnicast() || a.IsPrivate() || a.IsLoopback() || a.IsLinkLocalUnicast() || a.IsMulticast() || a.IsUnspecified() {
+	if !a.IsGlobalUnicast() || a.IsPrivate() || a.IsLoopback() ||
+		a.IsLinkLocalUnicast() || a.IsMulticast() || a.IsUnspecified() {
 		return false
 	}
 	for _, p := range reserved() {

@@ -20,8 +20,17 @@ func TestErrorsRevealNoAddressOfTheSite(t *testing.T) {
 		return err.Error()
 	}
 	private := failure([]netip.Addr{netip.MustParseAddr("10.1.2.3")}, nil)
-	unknown := failure(nil, &net.DNSError{Err: "no such host", Name: "db.internal", Server: "10.0.0.53:53", IsNotFound: true})
-	late := failure(nil, &net.DNSError{Err: "read udp 10.0.0.7:4->10.0.0.53:53: i/o timeout", Server: "10.0.0.53:53", IsTimeout: true})
+	unknown := failure(nil, &net.DNSError{
+		Err:        "no such host",
+		Name:       "db.internal",
+		Server:     "10.0.0.53:53",
+		IsNotFound: true,
+	})
+	late := failure(nil, &net.DNSError{
+		Err:       "read udp 10.0.0.7:4->10.0.0.53:53: i/o timeout",
+		Server:    "10.0.0.53:53",
+		IsTimeout: true,
+	})
 	if private != unknown || strings.Contains(private+late, "10.") {
 		t.Errorf("a private name: %s\nan unknown one: %s\nwithout a resolver: %s", private, unknown, late)
 	}
@@ -43,7 +52,8 @@ func TestErrorsOfConnectionsHaveNoAddresses(t *testing.T) {
 	_ = conn.Close()
 	_ = ln.Close()
 	_, dial := d.DialContext(t.Context(), "tcp", "127.0.0.1:0")
-	if all := errors.Join(read, write, dial); !errors.Is(read, os.ErrDeadlineExceeded) || dial == nil || strings.Contains(all.Error(), "127.") {
+	if all := errors.Join(read, write, dial); !errors.Is(read, os.ErrDeadlineExceeded) ||
+		dial == nil || strings.Contains(all.Error(), "127.") {
 		t.Error(all)
 	}
 }

@@ -1,7 +1,7 @@
 package freemarker
 
-// arena hands out values that live and die together, many out of one piece of memory: a template is cut into hundreds. The zero
-// value is empty.
+// arena hands out values that live and die together, many out of one piece of memory: a template is cut into hundreds.
+// The zero value is empty.
 type arena[T any] struct {
 	room []T
 	used int // values in closed lists

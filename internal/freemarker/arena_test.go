@@ -5,7 +5,8 @@ import (
 	"testing"
 )
 
-// TestArena: what was handed out stays as it is, however much comes after it, and an append to one list leaves the next alone.
+// TestArena: what was handed out stays as it is, however much comes after it, and an append to one list leaves the next
+// alone.
 func TestArena(t *testing.T) {
 	var values arena[int]
 	var lists arena[int]

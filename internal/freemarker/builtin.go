@@ -27,7 +27,8 @@ type call struct {
 func findBuiltin(name string) (builtin, bool) {
 	name = snake(name)
 	for _, find := range []func(string) (builtin, bool){
-		missingBuiltin, loopBuiltin, kindBuiltin, textBuiltin, partBuiltin, escapeBuiltin, regexBuiltin, numberBuiltin, listBuiltin, lambdaBuiltin,
+		missingBuiltin, loopBuiltin, kindBuiltin, textBuiltin, partBuiltin, escapeBuiltin, regexBuiltin,
+		numberBuiltin, listBuiltin, lambdaBuiltin,
 		dateBuiltin, evalBuiltin, dataBuiltin, refusedBuiltin,
 	} {
 		if b, ok := find(name); ok {
@@ -144,19 +145,27 @@ func missingBuiltin(name string) (builtin, bool) {
 	case "exists":
 		return builtin{maybe: true, fn: func(c *call) *Value { return Bool(c.v != nil) }}, true
 	case "if_exists":
-		return builtin{maybe: true, fn: func(c *call) *Value {
-			if c.v == nil {
-				return &Value{kind: kindEmpty, more: struct{}{}}
-			}
-			return c.v
-		}}, true
+		return builtin{
+			maybe: true,
+			fn: func(c *call) *Value {
+				if c.v == nil {
+					return &Value{kind: kindEmpty, more: struct{}{}}
+				}
+				return c.v
+			},
+		}, true
 	case "default":
-		return builtin{maybe: true, min: 1, max: 9, fn: func(c *call) *Value {
-			for i := 0; c.v == nil && c.has(i); i++ {
-				c.v = c.r.maybe(c.x.args[i])
-			}
-			return c.v
-		}}, true
+		return builtin{
+			maybe: true,
+			min:   1,
+			max:   9,
+			fn: func(c *call) *Value {
+				for i := 0; c.v == nil && c.has(i); i++ {
+					c.v = c.r.maybe(c.x.args[i])
+				}
+				return c.v
+			},
+		}, true
 	}
 	return builtin{}, false
 }
@@ -197,9 +206,14 @@ func loopBuiltin(name string) (builtin, bool) {
 	case "item_parity_cap":
 		return of(func(l *loop) *Value { return Text([]string{"Odd", "Even"}[l.index%2]) })
 	case "item_cycle":
-		return builtin{loop: true, min: 1, max: 100, fn: func(c *call) *Value {
-			return c.arg(int(c.loop().index % int64(len(c.x.args))))
-		}}, true
+		return builtin{
+			loop: true,
+			min:  1,
+			max:  100,
+			fn: func(c *call) *Value {
+				return c.arg(int(c.loop().index % int64(len(c.x.args))))
+			},
+		}, true
 	}
 	return builtin{}, false
 }
@@ -241,15 +255,19 @@ func kindBuiltin(name string) (builtin, bool) {
 	case "is_collection":
 		return is(func(v *Value) bool { return v.coll || v.kind == kindMatch })
 	case "then":
-		return builtin{min: 2, max: 2, fn: func(c *call) *Value {
-			if !c.v.isBool() {
-				c.wrong("booleans")
-			}
-			if c.v.flag {
-				return c.arg(0)
-			}
-			return c.arg(1)
-		}}, true
+		return builtin{
+			min: 2,
+			max: 2,
+			fn: func(c *call) *Value {
+				if !c.v.isBool() {
+					c.wrong("booleans")
+				}
+				if c.v.flag {
+					return c.arg(0)
+				}
+				return c.arg(1)
+			},
+		}, true
 	case "switch":
 		return builtin{min: 2, max: 99, fn: (*call).choose}, true
 	}
@@ -277,13 +295,17 @@ func refusedBuiltin(name string) (builtin, bool) {
 	switch name {
 	case "new", "api", "has_api":
 		return builtin{refused: "it reaches into the engine's own objects"}, true
-	case "parent", "children", "root", "ancestors", "node_name", "node_type", "node_namespace", "previous_sibling", "next_sibling":
+	case "parent", "children", "root", "ancestors", "node_name", "node_type",
+		"node_namespace", "previous_sibling", "next_sibling":
 		return builtin{refused: "there are no XML nodes"}, true
 	case "esc", "no_esc", "markup_string", "is_markup_output":
 		return builtin{refused: "there are no output formats"}, true
-	case "rtf", "namespace", "is_transform", "is_unknown_date_like", "absolute_template_name", "with_args", "with_args_last", "byte", "short", "float", "double",
-		"number_to_date", "number_to_time", "date_if_unknown", "time_if_unknown", "datetime_if_unknown", "truncate_m", "truncate_c_m", "truncate_w_m",
-		"sequence", "iso", "iso_ms", "iso_h", "iso_m", "iso_nz", "iso_local", "cn", "blank_to_null", "empty_to_null", "trim_to_null", "has_loop_content", "resolve_uri":
+	case "rtf", "namespace", "is_transform", "is_unknown_date_like", "absolute_template_name", "with_args",
+		"with_args_last", "byte", "short", "float", "double",
+		"number_to_date", "number_to_time", "date_if_unknown", "time_if_unknown", "datetime_if_unknown",
+		"truncate_m", "truncate_c_m", "truncate_w_m",
+		"sequence", "iso", "iso_ms", "iso_h", "iso_m", "iso_nz", "iso_local", "cn", "blank_to_null", "empty_to_null",
+		"trim_to_null", "has_loop_content", "resolve_uri":
 		return builtin{refused: "it is not built"}, true
 	}
 	return builtin{}, false

@@ -30,14 +30,18 @@ func dataBuiltin(name string) (builtin, bool) {
 	case "to_object":
 		return builtin{fn: (*call).toObject}, true
 	case "merge":
-		return builtin{min: 1, max: 1, fn: func(c *call) *Value {
-			other := c.arg(0)
-			c.object()
-			if !other.isObject() {
-				c.r.fail(c.x.args[0], Type, "?merge needs an object here, and %s is %s", c.r.code(c.x.args[0]), other.kindName())
-			}
-			return c.merge(c.v, other, 0)
-		}}, true
+		return builtin{
+			min: 1,
+			max: 1,
+			fn: func(c *call) *Value {
+				other := c.arg(0)
+				c.object()
+				if !other.isObject() {
+					c.r.fail(c.x.args[0], Type, "?merge needs an object here, and %s is %s", c.r.code(c.x.args[0]), other.kindName())
+				}
+				return c.merge(c.v, other, 0)
+			},
+		}, true
 	case "version_at_least":
 		return builtin{min: 1, max: 1, fn: (*call).versionAtLeast}, true
 	case "unique":
@@ -97,7 +101,8 @@ func (c *call) scalarYAML(v *Value) string {
 	}
 	var b strings.Builder
 	for _, r := range c.json(v) {
-		if (r >= 0x7f && r <= 0x9f) || r == 0x2028 || r == 0x2029 || r == 0xfeff || r == 0xfffe || r == 0xffff { // JSON allows them, YAML does not
+		// JSON allows them, YAML does not
+		if (r >= 0x7f && r <= 0x9f) || r == 0x2028 || r == 0x2029 || r == 0xfeff || r == 0xfffe || r == 0xffff {
 			fmt.Fprintf(&b, `\u%04x`, r)
 		} else {
 			b.WriteRune(r)

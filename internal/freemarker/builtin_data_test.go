@@ -33,7 +33,8 @@ func TestYAMLIsReadAsItsValue(t *testing.T) {
 	const value = `{"on": ["no", "1e3", "a: b", "", "x\n\u0085\u007f", "/a-b.c", 1.5, true, null], "": [[1.5, [2.5]], {"a": {"b": []}, "c": {}}, []]}`
 	text, err := renderText(t, "${v?to_yaml}", `{"v": `+value+`}`, Options{})
 	var got, want any
-	if err != nil || yaml.Unmarshal([]byte(text), &got) != nil || json.Unmarshal([]byte(value), &want) != nil || !reflect.DeepEqual(got, want) {
+	if err != nil || yaml.Unmarshal([]byte(text), &got) != nil ||
+		json.Unmarshal([]byte(value), &want) != nil || !reflect.DeepEqual(got, want) {
 		t.Errorf("%v, %v from\n%s", got, err, text)
 	}
 }
@@ -50,10 +51,12 @@ func TestDataBuiltinsStopAtTheLimits(t *testing.T) {
 
 func TestVersionsAreComparedByTheirNumbers(t *testing.T) {
 	for _, c := range [][3]string{
-		{"8.10", "8.9", "true"}, {"8.9", "8.10", "false"}, {"12", "12.0.0", "true"}, {"12", "12.0.1", "false"}, {"22.04", "22.4", "true"},
+		{"8.10", "8.9", "true"}, {"8.9", "8.10", "false"}, {"12", "12.0.0", "true"},
+		{"12", "12.0.1", "false"}, {"22.04", "22.4", "true"},
 		{"v1.2.3-rc1", "1.2.3", "true"}, {"9", "10", "false"},
 	} {
-		if got, err := renderText(t, `${"`+c[0]+`"?version_at_least("`+c[1]+`")?c}`, `{}`, Options{}); err != nil || got != c[2] {
+		if got, err := renderText(t, `${"`+c[0]+`"?version_at_least("`+c[1]+`")?c}`, `{}`, Options{}); err != nil ||
+			got != c[2] {
 			t.Errorf("%q gives %s, %v", c, got, err)
 		}
 	}

@@ -83,7 +83,8 @@ func (c *call) toDate(part datePart) *Value {
 		layouts = []string{layout}
 	}
 	if !ok {
-		c.fail(BadValue, "?%s: the date pattern has letters that are not supported; known are y M d H h m s S E a X Z z", c.x.name)
+		c.fail(BadValue,
+			"?%s: the date pattern has letters that are not supported; known are y M d H h m s S E a X Z z", c.x.name)
 	}
 	for _, layout := range layouts {
 		t, err := time.Parse(layout, s)
@@ -109,7 +110,12 @@ func isoLayouts(part datePart) []string {
 	case timeOnly:
 		return []string{"15:04:05.999999999Z07:00", "15:04:05.999999999", "15:04Z07:00", "15:04"}
 	}
-	return []string{"2006-01-02T15:04:05.999999999Z07:00", "2006-01-02T15:04:05.999999999", "2006-01-02T15:04Z07:00", "2006-01-02T15:04"}
+	return []string{
+		"2006-01-02T15:04:05.999999999Z07:00",
+		"2006-01-02T15:04:05.999999999",
+		"2006-01-02T15:04Z07:00",
+		"2006-01-02T15:04",
+	}
 }
 
 // javaLayout turns a Java date pattern into one of Go.
@@ -186,7 +192,11 @@ func javaField(c byte, n int) (string, bool) {
 }
 
 func (d date) iso(zone bool) string {
-	layout := map[datePart]string{dateOnly: "2006-01-02", timeOnly: "15:04:05.999", dateTime: "2006-01-02T15:04:05.999"}[d.part]
+	layout := map[datePart]string{
+		dateOnly: "2006-01-02",
+		timeOnly: "15:04:05.999",
+		dateTime: "2006-01-02T15:04:05.999",
+	}[d.part]
 	if zone && d.part != dateOnly {
 		layout += "Z07:00"
 	}
@@ -195,8 +205,18 @@ func (d date) iso(zone bool) string {
 
 // named is short, medium, long or full, as Java writes them for en_US.
 func (d date) named(name string) (string, bool) {
-	days := map[string]string{"short": "1/2/06", "medium": "Jan 2, 2006", "long": "January 2, 2006", "full": "Monday, January 2, 2006"}
-	times := map[string]string{"short": "3:04 PM", "medium": "3:04:05 PM", "long": "3:04:05 PM MST", "full": "3:04:05 PM MST"}
+	days := map[string]string{
+		"short":  "1/2/06",
+		"medium": "Jan 2, 2006",
+		"long":   "January 2, 2006",
+		"full":   "Monday, January 2, 2006",
+	}
+	times := map[string]string{
+		"short":  "3:04 PM",
+		"medium": "3:04:05 PM",
+		"long":   "3:04:05 PM MST",
+		"full":   "3:04:05 PM MST",
+	}
 	first, second, two := strings.Cut(name, "_")
 	if !two {
 		second = first
@@ -235,7 +255,8 @@ func (c *call) dateText(format string) string {
 	}
 	text, ok := javaDate(format, d.at)
 	if !ok {
-		c.fail(BadValue, "?string: the date pattern has an open quote, or letters that stand for nothing; letters that stand for themselves are quoted")
+		c.fail(BadValue, "?string: the date pattern has an open quote, or letters that stand for nothing; "+
+			"letters that stand for themselves are quoted")
 	}
 	return text
 }

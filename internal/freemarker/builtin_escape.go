@@ -58,7 +58,8 @@ func scriptText(s string, isJSON bool) string {
 			b.WriteString(`\/`)
 		case c == '<' && (i == len(runes)-1 || at(i+1) == '!' || at(i+1) == '?'):
 			code(c)
-		case c == '>' && (i == 0 || (i == 1 && dashOrBracket(at(0))) || (i > 1 && dashOrBracket(at(i-1)) && at(i-1) == at(i-2))):
+		case c == '>' &&
+			(i == 0 || (i == 1 && dashOrBracket(at(0))) || (i > 1 && dashOrBracket(at(i-1)) && at(i-1) == at(i-2))):
 			if isJSON {
 				code(c)
 			} else {

@@ -62,7 +62,8 @@ func (c *call) join() *Value {
 		switch v.kind {
 		case kindBool:
 			if c.r.format.yes == "" {
-				c.fail(Type, "item %d of %s is a boolean, which ?join cannot print; write ?map(x -> x?c) before it", i+1, c.r.code(c.x.of))
+				c.fail(Type, "item %d of %s is a boolean, which ?join cannot print; write ?map(x -> x?c) before it",
+					i+1, c.r.code(c.x.of))
 			}
 		case kindList, kindObject, kindMacro, kindMatch, kindMarkup:
 			c.fail(Type, "item %d of %s is %s, which ?join cannot print", i+1, c.r.code(c.x.of), v.kindName())
@@ -292,7 +293,8 @@ func (c *call) each() *Value {
 			continue
 		}
 		if !result.isBool() {
-			c.r.fail(c.x.args[0], Type, "?%s needs a condition, and %s is %s", c.x.name, c.r.code(c.x.args[0]), result.kindName())
+			c.r.fail(c.x.args[0], Type, "?%s needs a condition, and %s is %s", c.x.name,
+				c.r.code(c.x.args[0]), result.kindName())
 		}
 		if name == "take_while" && !result.flag {
 			break

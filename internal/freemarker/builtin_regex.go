@@ -69,7 +69,8 @@ func (c *call) pattern(text, flags, how string) *regexp.Regexp {
 	case errors.Is(err, bounded.ErrTooLarge):
 		c.fail(Limit, "%s: %v", c.r.code(c.x.args[0]), err)
 	default:
-		c.fail(BadValue, "the regular expression %s is not valid here; look-around and back-references are not supported", c.r.code(c.x.args[0]))
+		c.fail(BadValue, "the regular expression %s is not valid here; look-around and back-references are not supported",
+			c.r.code(c.x.args[0]))
 	}
 	return re
 }

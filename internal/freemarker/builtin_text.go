@@ -39,11 +39,23 @@ func textBuiltin(name string) (builtin, bool) {
 	case "left_pad", "right_pad":
 		return builtin{min: 1, max: 2, fn: (*call).pad}, true
 	case "contains":
-		return builtin{min: 1, max: 1, fn: func(c *call) *Value { return Bool(strings.Contains(c.text(), c.textArg(0))) }}, true
+		return builtin{
+			min: 1,
+			max: 1,
+			fn:  func(c *call) *Value { return Bool(strings.Contains(c.text(), c.textArg(0))) },
+		}, true
 	case "starts_with":
-		return builtin{min: 1, max: 1, fn: func(c *call) *Value { return Bool(strings.HasPrefix(c.text(), c.textArg(0))) }}, true
+		return builtin{
+			min: 1,
+			max: 1,
+			fn:  func(c *call) *Value { return Bool(strings.HasPrefix(c.text(), c.textArg(0))) },
+		}, true
 	case "ends_with":
-		return builtin{min: 1, max: 1, fn: func(c *call) *Value { return Bool(strings.HasSuffix(c.text(), c.textArg(0))) }}, true
+		return builtin{
+			min: 1,
+			max: 1,
+			fn:  func(c *call) *Value { return Bool(strings.HasSuffix(c.text(), c.textArg(0))) },
+		}, true
 	case "index_of", "last_index_of":
 		return builtin{min: 1, max: 2, fn: (*call).indexOf}, true
 	case "substring":
@@ -60,7 +72,8 @@ func upper(s string) string {
 	if !strings.ContainsAny(s, "ßŉǰﬀﬁﬂﬃﬄﬅﬆ") {
 		return s
 	}
-	return strings.NewReplacer("ß", "SS", "ŉ", "ʼN", "ǰ", "J̌", "ﬀ", "FF", "ﬁ", "FI", "ﬂ", "FL", "ﬃ", "FFI", "ﬄ", "FFL", "ﬅ", "ST", "ﬆ", "ST").Replace(s)
+	return strings.NewReplacer("ß", "SS", "ŉ", "ʼN", "ǰ", "J̌", "ﬀ", "FF", "ﬁ", "FI", "ﬂ", "FL", "ﬃ",
+		"FFI", "ﬄ", "FFL", "ﬅ", "ST", "ﬆ", "ST").Replace(s)
 }
 
 func textList(parts []string) *Value {
@@ -178,8 +191,8 @@ func (c *call) substring() *Value {
 	return Text(fromUTF16(s[from:to]))
 }
 
-// truncate shortens to a length, mark included: at a blank if there is one that is not far, with ?truncate_w always, with
-// ?truncate_c never.
+// truncate shortens to a length, mark included: at a blank if there is one that is not far, with ?truncate_w always,
+// with ?truncate_c never.
 func (c *call) truncate() *Value {
 	s := utf16Of(c.text())
 	n := c.intArg(0)
@@ -275,20 +288,32 @@ func partBuiltin(name string) (builtin, bool) {
 	case "keep_before", "keep_after", "keep_before_last", "keep_after_last":
 		return builtin{min: 1, max: 2, fn: (*call).keep}, true
 	case "remove_beginning":
-		return builtin{min: 1, max: 1, fn: func(c *call) *Value { return Text(strings.TrimPrefix(c.text(), c.textArg(0))) }}, true
+		return builtin{
+			min: 1,
+			max: 1,
+			fn:  func(c *call) *Value { return Text(strings.TrimPrefix(c.text(), c.textArg(0))) },
+		}, true
 	case "remove_ending":
-		return builtin{min: 1, max: 1, fn: func(c *call) *Value { return Text(strings.TrimSuffix(c.text(), c.textArg(0))) }}, true
+		return builtin{
+			min: 1,
+			max: 1,
+			fn:  func(c *call) *Value { return Text(strings.TrimSuffix(c.text(), c.textArg(0))) },
+		}, true
 	case "ensure_starts_with":
 		return builtin{min: 1, max: 3, fn: (*call).ensureStart}, true
 	case "ensure_ends_with":
-		return builtin{min: 1, max: 1, fn: func(c *call) *Value {
-			s := c.text()
-			end := c.textArg(0)
-			if strings.HasSuffix(s, end) {
-				return Text(s)
-			}
-			return Text(s + end)
-		}}, true
+		return builtin{
+			min: 1,
+			max: 1,
+			fn: func(c *call) *Value {
+				s := c.text()
+				end := c.textArg(0)
+				if strings.HasSuffix(s, end) {
+					return Text(s)
+				}
+				return Text(s + end)
+			},
+		}, true
 	}
 	return builtin{}, false
 }

@@ -79,7 +79,14 @@ func (s *source) position(at int) (line, column int) {
 // errorAt makes an error at a byte offset.
 func (s *source) errorAt(at int, phase Phase, kind Kind, format string, args ...any) *Error {
 	line, column := s.position(at)
-	return &Error{Template: s.name, Line: line, Column: column, Phase: phase, Kind: kind, Message: fmt.Sprintf(format, args...)}
+	return &Error{
+		Template: s.name,
+		Line:     line,
+		Column:   column,
+		Phase:    phase,
+		Kind:     kind,
+		Message:  fmt.Sprintf(format, args...),
+	}
 }
 
 // catch turns the panic of a failed parse or render into its error. Other panics go on.

@@ -45,7 +45,8 @@ func (r *renderer) maybe(x expr) (v *Value) {
 func (r *renderer) truth(x expr) bool {
 	v := r.need(x)
 	if !v.isBool() && nothing(v) == nil {
-		r.fail(x, Type, "a condition must be true or false, and %s is %s; compare it, or test it with ?? or ?has_content", r.code(x), v.kindName())
+		r.fail(x, Type, "a condition must be true or false, and %s is %s; compare it, or test it with ?? or ?has_content",
+			r.code(x), v.kindName())
 	}
 	return v.flag
 }
@@ -68,7 +69,8 @@ func (r *renderer) text(x expr, v *Value) string {
 			}
 			return r.format.no
 		}
-		r.fail(x, Type, "%s is a boolean, which has no text of its own: write %s?c or %s?string('yes', 'no')", r.code(x), r.code(x), r.code(x))
+		r.fail(x, Type, "%s is a boolean, which has no text of its own: write %s?c or %s?string('yes', 'no')",
+			r.code(x), r.code(x), r.code(x))
 	case kindList:
 		r.fail(x, Type, "%s is a list: print one item, or %s?join(', '), or walk it with <#list>", r.code(x), r.code(x))
 	}
@@ -249,7 +251,8 @@ func (x *indexExpr) eval(r *renderer) *Value {
 		}
 		return of.obj.get(index.text)
 	}
-	r.fail(x.index, Type, "an index must be a number, a string or a range, and %s is %s", r.code(x.index), index.kindName())
+	r.fail(x.index, Type, "an index must be a number, a string or a range, and %s is %s",
+		r.code(x.index), index.kindName())
 	return nil
 }
 
@@ -305,7 +308,8 @@ func (r *renderer) cut(x *indexExpr, g *numberRange, size int64) int64 {
 		return g.size
 	}
 	if !g.fits {
-		r.fail(x.index, BadValue, "the range %s ends outside of %s; write start..*length to take what is there", r.code(x.index), r.code(x.of))
+		r.fail(x.index, BadValue, "the range %s ends outside of %s; write start..*length to take what is there",
+			r.code(x.index), r.code(x.of))
 	}
 	if last < 0 {
 		return g.from + 1

@@ -19,8 +19,8 @@ func utf16Length(s string) (n int) {
 	return n
 }
 
-// fromUTF16 gives the text of UTF-16 units. Half of a pair, which a cut may leave, is a question mark, as it is when the
-// reference writes it out.
+// fromUTF16 gives the text of UTF-16 units. Half of a pair, which a cut may leave, is a question mark, as it is when
+// the reference writes it out.
 func fromUTF16(u []uint16) string {
 	var b strings.Builder
 	b.Grow(len(u))
@@ -84,7 +84,8 @@ func (r *renderer) arithmetic(x *binaryExpr, a, b *Value) *Value {
 // operand requires a number beside - * / and %.
 func (r *renderer) operand(x *binaryExpr, side expr, v *Value) {
 	if v.kind != kindNumber {
-		r.fail(side, Type, "%s needs numbers, and %s is %s; a string becomes a number by ?number", x.op, r.code(side), v.kindName())
+		r.fail(side, Type, "%s needs numbers, and %s is %s; a string becomes a number by ?number",
+			x.op, r.code(side), v.kindName())
 	}
 }
 
@@ -174,7 +175,9 @@ func (r *renderer) compare(x *binaryExpr, a, b *Value) bool {
 			order = 1
 		}
 	default:
-		r.fail(x, Type, "%s compares like with like, and here are %s and %s; a number becomes a string by ?c, a string a number by ?number", x.op, a.kindName(), b.kindName())
+		r.fail(x, Type,
+			"%s compares like with like, and here are %s and %s; a number becomes a string by ?c, "+
+				"a string a number by ?number", x.op, a.kindName(), b.kindName())
 	}
 	switch x.op {
 	case "==", "=":

@@ -8,8 +8,8 @@ import (
 	"github.com/go-json-experiment/json/jsontext"
 )
 
-// Evaluate is RenderWithUses with a result in JSON. A template that is exactly one ${…} gives the value of its expression with its type,
-// and null for the nothing of `x!`. Any other template gives its text as a string.
+// Evaluate is RenderWithUses with a result in JSON. A template that is exactly one ${…} gives the value of its
+// expression with its type, and null for the nothing of `x!`. Any other template gives its text as a string.
 func (t *Template) Evaluate(ctx context.Context, data *Value) (value []byte, read Uses, err error) {
 	var only *interpNode
 	if len(t.body) == 1 {

@@ -54,7 +54,8 @@ func (f *hashFormat) format(d decimal) string {
 	if d.sign() < 0 && rounded.sign() == 0 {
 		s = "-" + s // as Java does
 	}
-	for decimals := len(s) - strings.IndexByte(s, '.') - 1; strings.Contains(s, ".") && decimals > f.min && s[len(s)-1] == '0'; decimals-- {
+	for decimals := len(s) - strings.IndexByte(s, '.') - 1; strings.Contains(s, ".") &&
+		decimals > f.min && s[len(s)-1] == '0'; decimals-- {
 		s = s[:len(s)-1]
 	}
 	s = strings.TrimSuffix(s, ".")
@@ -113,7 +114,8 @@ func (r *renderer) newLoop(x expr, v *Value, vars loopVars) *loop {
 	case v.isList():
 		l.size = v.size()
 	case v.kind == kindObject:
-		r.fail(x, Type, "%s is an object: walk it with <#list %s as key, value>, or walk %s?keys", r.code(x), r.code(x), r.code(x))
+		r.fail(x, Type, "%s is an object: walk it with <#list %s as key, value>, or walk %s?keys",
+			r.code(x), r.code(x), r.code(x))
 	default:
 		r.fail(x, Type, "a loop walks a list, and %s is %s", r.code(x), v.kindName())
 	}

@@ -18,7 +18,8 @@ func (r *renderer) called(at int) {
 	r.step(at)
 	r.calls++
 	if r.calls > r.limits.Calls {
-		r.failAt(at, Limit, "macros and functions call one another more than %d deep; look for an endless recursion", r.limits.Calls)
+		r.failAt(at, Limit, "macros and functions call one another more than %d deep; look for an endless recursion",
+			r.limits.Calls)
 	}
 }
 
@@ -67,7 +68,8 @@ func (r *renderer) bind(n *callNode, f *frame) {
 			rest.Set(a.name, v)
 		default:
 			line, _ := r.t.src.position(n.start)
-			r.failAt(m.start, BadValue, "the macro %s has no parameter %s, which the call in line %d names", m.name, a.name, line)
+			r.failAt(m.start, BadValue, "the macro %s has no parameter %s, which the call in line %d names",
+				m.name, a.name, line)
 		}
 	}
 	if m.rest != "" {
@@ -79,7 +81,8 @@ func (r *renderer) positional(at place, f *frame, args []expr) {
 	m := f.macro
 	if len(args) > len(m.params) && m.rest == "" {
 		line, _ := r.t.src.position(at.start)
-		r.failAt(m.start, BadValue, "the %s %s takes %d arguments, and the call in line %d gives %d", m.word(), m.name, len(m.params), line, len(args))
+		r.failAt(m.start, BadValue, "the %s %s takes %d arguments, and the call in line %d gives %d",
+			m.word(), m.name, len(m.params), line, len(args))
 	}
 	rest := &Value{kind: kindList}
 	for i, a := range args {

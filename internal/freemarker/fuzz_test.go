@@ -84,7 +84,9 @@ func FuzzDecodeJSON(f *testing.F) {
 	for _, c := range loadCases(f) {
 		f.Add([]byte(c.Data))
 	}
-	for _, plain := range []string{`"a b"`, `"é"`, `""`, `8080`, `0`, `-1`, `012`, `true`, `null`, `"a\"b"`, `"a"b"`, `123456789012345678`, `"`} {
+	for _, plain := range []string{
+		`"a b"`, `"é"`, `""`, `8080`, `0`, `-1`, `012`, `true`, `null`, `"a\"b"`, `"a"b"`, `123456789012345678`, `"`,
+	} {
 		f.Add([]byte(plain))
 	}
 	f.Add([]byte(`[1, -0.5e3, 1e-7, "é\u00e9", null, true, {"b": 1, "a": {}}]`))

@@ -43,10 +43,12 @@ func JSONMemory(data []byte) int {
 func DecodeJSON(data []byte) (*Value, error) {
 	src := source{name: "data", text: string(data)}
 	if len(data) > MaxDataBytes {
-		return nil, (&source{name: "data"}).errorAt(0, DataPhase, Limit, "the JSON is %d bytes long; at most %d are allowed", len(data), MaxDataBytes)
+		return nil, (&source{name: "data"}).errorAt(0, DataPhase, Limit,
+			"the JSON is %d bytes long; at most %d are allowed", len(data), MaxDataBytes)
 	}
 	if JSONMemory(data) > MaxDataMemory {
-		return nil, (&source{name: "data"}).errorAt(0, DataPhase, Limit, "the JSON has too many values: they take more than %d bytes", MaxDataMemory)
+		return nil, (&source{name: "data"}).errorAt(0, DataPhase, Limit,
+			"the JSON has too many values: they take more than %d bytes", MaxDataMemory)
 	}
 	if !utf8.Valid(data) {
 		return nil, src.errorAt(0, DataPhase, Syntax, "the JSON is not valid UTF-8; save it in that encoding")
@@ -101,10 +103,12 @@ func (d *jsonDecoder) token() (jsontext.Token, error) {
 	case !errors.As(err, &syntax) || errors.Is(err, io.ErrUnexpectedEOF):
 		return t, d.src.errorAt(len(d.src.text), DataPhase, Syntax, "the JSON ends too early")
 	case errors.Is(err, jsontext.ErrDuplicateName):
-		return t, d.src.errorAt(int(syntax.ByteOffset), DataPhase, Syntax, "the key %q occurs twice in one object", syntax.JSONPointer.LastToken())
+		return t, d.src.errorAt(int(syntax.ByteOffset), DataPhase, Syntax,
+			"the key %q occurs twice in one object", syntax.JSONPointer.LastToken())
 	}
 	// The decoder's own text may quote a secret.
-	return t, d.src.errorAt(int(syntax.ByteOffset), DataPhase, Syntax, "this is not JSON: an unexpected character, or a quote or comma that is missing before it")
+	return t, d.src.errorAt(int(syntax.ByteOffset), DataPhase, Syntax,
+		"this is not JSON: an unexpected character, or a quote or comma that is missing before it")
 }
 
 func (d *jsonDecoder) value() (*Value, error) {

@@ -57,7 +57,8 @@ func directiveKnown(name string) (known, supported bool) {
 		"case", "default", "macro", "nested", "function", "return", "t", "lt", "rt", "nt", "stop", "setting", "escape",
 		"noescape", "attempt", "recover", "compress", "ftl", "flush", "foreach", "noparse", "comment":
 		return true, true
-	case "include", "import", "visit", "recurse", "fallback", "outputformat", "autoesc", "noautoesc", "on", "call", "transform":
+	case "include", "import", "visit", "recurse", "fallback", "outputformat",
+		"autoesc", "noautoesc", "on", "call", "transform":
 		return true, false
 	}
 	return false, false
@@ -100,7 +101,12 @@ func (l *lexer) plain() {
 		l.pieces[last].end += n
 		l.pieces[last].text = l.text[l.pieces[last].start:l.pieces[last].end]
 	} else {
-		l.pieces = append(l.pieces, l.piece(piece{kind: pieceText, start: l.pos, end: l.pos + n, text: l.text[l.pos : l.pos+n]}))
+		l.pieces = append(l.pieces, l.piece(piece{
+			kind:  pieceText,
+			start: l.pos,
+			end:   l.pos + n,
+			text:  l.text[l.pos : l.pos+n],
+		}))
 	}
 	l.pos += n
 }
@@ -159,7 +165,12 @@ func (l *lexer) special() *piece {
 
 func (l *lexer) bad(at int, kind Kind, format string, args ...any) *piece {
 	err := l.src.errorAt(at, ParsePhase, kind, format, args...)
-	return l.piece(piece{kind: pieceBad, start: at, end: at, tokens: []token{{kind: tokError, start: at, end: at, err: err}}})
+	return l.piece(piece{
+		kind:   pieceBad,
+		start:  at,
+		end:    at,
+		tokens: []token{{kind: tokError, start: at, end: at, err: err}},
+	})
 }
 
 // expression reads the expression tokens of p up to its end.
@@ -252,7 +263,14 @@ func (l *lexer) verbatim(open *piece) bool {
 			open.end = end + 1
 			l.pieces = append(l.pieces, open)
 		} else {
-			l.pieces = append(l.pieces, l.piece(piece{kind: pieceText, start: from, end: at, text: l.text[from:at], from: open.start, to: end + 1}))
+			l.pieces = append(l.pieces, l.piece(piece{
+				kind:  pieceText,
+				start: from,
+				end:   at,
+				text:  l.text[from:at],
+				from:  open.start,
+				to:    end + 1,
+			}))
 		}
 		l.pos = end + 1
 		return true

@@ -34,9 +34,15 @@ func TestEachLimitCutsOff(t *testing.T) {
 		"list":                {"\n${(1..2000000)?join(',')}", Limits{}},
 		"above the default":   {"\n<#macro m><@m/></#macro><@m/>", Limits{Calls: 1 << 40}},
 		"a large expression":  {"\n${''?left_pad(8000000, 'a')?matches('(a|b|c|d){300}e')?c}", Limits{}},
-		"many expressions":    {"\n<#list 1..2000000000 as x>${'aaaaaaaaaaaaaaaaaa'?matches('(a*)*(b|c)*[^x]+y?')?c}</#list>", Limits{}},
-		"evaluated often":     {"\n<#list 1..2000000000 as x>${'1'?eval}</#list>", Limits{}},
-		"regular expressions": {"\n${''?left_pad(30000, 'a')?matches('(a*)*b')?c}<#list 1..2000000000 as x></#list>", Limits{}},
+		"many expressions": {
+			"\n<#list 1..2000000000 as x>${'aaaaaaaaaaaaaaaaaa'?matches('(a*)*(b|c)*[^x]+y?')?c}</#list>",
+			Limits{},
+		},
+		"evaluated often": {"\n<#list 1..2000000000 as x>${'1'?eval}</#list>", Limits{}},
+		"regular expressions": {
+			"\n${''?left_pad(30000, 'a')?matches('(a*)*b')?c}<#list 1..2000000000 as x></#list>",
+			Limits{},
+		},
 	} {
 		tmpl, err := Parse(name, c.src, Options{Limits: c.limits})
 		if err != nil {
@@ -75,17 +81,25 @@ func TestTimeLimit(t *testing.T) {
 	})
 }
 
-// TestMemoryOfRenderingIsBounded runs templates that keep as much as they can. Each must be cut off before it took much more than
-// the limit.
+// TestMemoryOfRenderingIsBounded runs templates that keep as much as they can. Each must be cut off before it took much
+// more than the limit.
 func TestMemoryOfRenderingIsBounded(t *testing.T) {
 	keep := func(what string) string {
-		return "<#assign s = ''?left_pad(500000, 'abc')><#assign l = []><#list 1..1000000 as x><#assign l = [l, " + what + "]></#list>"
+		return "<#assign s = ''?left_pad(500000, 'abc')><#assign l = []><#list 1..1000000 as x><#assign l = [l, " +
+			what + "]></#list>"
 	}
 	for name, src := range map[string]string{
-		"lists": keep("l"), "objects": keep("{'a': x}"), "ranges": keep("(1..100000)?reverse"), "mapped": keep("(1..100000)?map(x -> x)"),
-		"rows": keep("(1..100000)?chunk(1)"), "characters": keep("s?split('')"), "matches": keep("s?matches('.')"),
-		"groups": keep("s?matches('((((((((.))))))))')"), "texts": keep("s + x"), "JSON": keep("('[' + ''?left_pad(200000, '1,') + '1]')?eval_json"),
-		"templates": keep("''?left_pad(100000, r'${1}')?interpret"),
+		"lists":      keep("l"),
+		"objects":    keep("{'a': x}"),
+		"ranges":     keep("(1..100000)?reverse"),
+		"mapped":     keep("(1..100000)?map(x -> x)"),
+		"rows":       keep("(1..100000)?chunk(1)"),
+		"characters": keep("s?split('')"),
+		"matches":    keep("s?matches('.')"),
+		"groups":     keep("s?matches('((((((((.))))))))')"),
+		"texts":      keep("s + x"),
+		"JSON":       keep("('[' + ''?left_pad(200000, '1,') + '1]')?eval_json"),
+		"templates":  keep("''?left_pad(100000, r'${1}')?interpret"),
 	} {
 		tmpl, err := Parse(name, src, Options{Limits: Limits{Work: 32 << 20}})
 		if err != nil {
@@ -107,7 +121,12 @@ func TestMemoryOfRenderingIsBounded(t *testing.T) {
 
 // TestLargeTemplateIsRefusedEarly checks that a template with too many parts takes little memory.
 func TestLargeTemplateIsRefusedEarly(t *testing.T) {
-	for _, src := range []string{strings.Repeat("${1}", 1<<20), strings.Repeat("${", 2<<20), strings.Repeat("<#t>", 1<<20), "${" + strings.Repeat("1+", 2<<20-4) + "1}"} {
+	for _, src := range []string{
+		strings.Repeat("${1}", 1<<20),
+		strings.Repeat("${", 2<<20),
+		strings.Repeat("<#t>", 1<<20),
+		"${" + strings.Repeat("1+", 2<<20-4) + "1}",
+	} {
 		if _, err := Parse("t", src, Options{}); err == nil {
 			t.Errorf("accepted %.10s", src)
 		}

@@ -135,7 +135,8 @@ func (b *outliner) file() *element {
 	return root
 }
 
-// block reads into e up to a closing tag or a clause, which it leaves, and gives the line of the last thing read, or other.
+// block reads into e up to a closing tag or a clause, which it leaves, and gives the line of the last thing read, or
+// other.
 func (b *outliner) block(e *element, other ...int) int {
 	b.depth++
 	if b.depth > maxNesting {

@@ -85,7 +85,8 @@ func (p *parser) switchTag(x *piece) node {
 			}
 		}
 		c.body = p.block(x)
-		if p.i < len(p.pieces) && p.pieces[p.i].kind == pieceClose && (p.pieces[p.i].name == "case" || p.pieces[p.i].name == "default") {
+		if p.i < len(p.pieces) && p.pieces[p.i].kind == pieceClose &&
+			(p.pieces[p.i].name == "case" || p.pieces[p.i].name == "default") {
 			p.fail(p.pieces[p.i].start, "</#%s> closes nothing", p.pieces[p.i].name)
 		}
 		n.cases = append(n.cases, c)

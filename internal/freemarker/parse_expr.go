@@ -44,7 +44,8 @@ func (e *exprParser) unexpected(want string) {
 	case t.kind == tokEnd:
 		e.failAt(t.start, "%s is missing here", want)
 	}
-	e.failAt(t.start, "unexpected %q, where %s was expected", strings.ToValidUTF8(e.p.src.snippet(t.start, t.end), "?"), want)
+	e.failAt(t.start, "unexpected %q, where %s was expected",
+		strings.ToValidUTF8(e.p.src.snippet(t.start, t.end), "?"), want)
 }
 
 func (e *exprParser) isOp(op string) bool {
@@ -364,7 +365,8 @@ func (e *exprParser) builtin(of expr) expr {
 	case !ok:
 		e.failAt(t.start, "unknown built-in ?%s", t.text)
 	case spec.refused != "":
-		panic(e.p.src.errorAt(t.start, ParsePhase, Unsupported, "the built-in ?%s is not supported here: %s", t.text, spec.refused))
+		panic(e.p.src.errorAt(t.start, ParsePhase, Unsupported,
+			"the built-in ?%s is not supported here: %s", t.text, spec.refused))
 	case spec.loop:
 		n, isName := of.(*nameExpr)
 		if !isName || !e.p.isLoopVariable(n.name) {

@@ -142,7 +142,15 @@ func (p *parser) textParts(t *token) (parts []expr, plain bool) {
 		if i > 0 {
 			parts = append(parts, &literal{here, Text(text[:i])})
 		}
-		l := &exprLexer{src: p.src, text: text, pos: i + 2, limit: len(text), fixed: fixed, base: at + 1 + len(whole) - len(text), end: endBrace}
+		l := &exprLexer{
+			src:   p.src,
+			text:  text,
+			pos:   i + 2,
+			limit: len(text),
+			fixed: fixed,
+			base:  at + 1 + len(whole) - len(text),
+			end:   endBrace,
+		}
 		e := &exprParser{p: p, toks: l.all(&arena[token]{}), depth: p.textDepth}
 		p.textDepth += 10
 		if p.textDepth > maxNesting {

@@ -67,7 +67,16 @@ type frame struct {
 }
 
 func newRenderer(ctx context.Context, t *Template, data *Value) *renderer {
-	r := &renderer{ctx: ctx, limits: t.limits, t: t, data: data, main: NewObject(), globals: NewObject(), out: &strings.Builder{}, read: Uses{Names: map[string]bool{}}}
+	r := &renderer{
+		ctx:     ctx,
+		limits:  t.limits,
+		t:       t,
+		data:    data,
+		main:    NewObject(),
+		globals: NewObject(),
+		out:     &strings.Builder{},
+		read:    Uses{Names: map[string]bool{}},
+	}
 	for _, m := range t.macros {
 		r.main.Set(m.name, &Value{kind: kindMacro, more: m})
 	}
@@ -197,7 +206,8 @@ func (r *renderer) missing(x expr) {
 	if m, ok := x.(*member); ok {
 		code = m.name + " in " + r.code(m.of)
 	}
-	r.failAt(start, Missing, "the variable %s is missing: neither a setting nor a default gives it; add it, or write %s!default, or test it with <#if %s??>",
+	r.failAt(start, Missing, "the variable %s is missing: neither a setting nor a default gives it; "+
+		"add it, or write %s!default, or test it with <#if %s??>",
 		code, simple, simple)
 }
 
@@ -224,7 +234,8 @@ func (r *renderer) spend(at, n int) {
 func (r *renderer) charge(at, n int) {
 	r.work += n
 	if n > MaxTextBytes || r.work > r.limits.Work {
-		r.failAt(at, Limit, "the template makes strings or lists that are too large: at most %d bytes in one, %d in all", MaxTextBytes, r.limits.Work)
+		r.failAt(at, Limit, "the template makes strings or lists that are too large: at most %d bytes in one, %d in all",
+			MaxTextBytes, r.limits.Work)
 	}
 }
 

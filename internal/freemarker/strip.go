@@ -157,7 +157,8 @@ func (s *stripper) tailToStrip(e *element) int {
 func (s *stripper) step(e *element) {
 	s.steps++
 	if s.steps > maxStripSteps {
-		panic(s.src.errorAt(e.piece.start, ParsePhase, Limit, "the line holds too many tags beside one that trims it; break it up"))
+		panic(s.src.errorAt(e.piece.start, ParsePhase, Limit,
+			"the line holds too many tags beside one that trims it; break it up"))
 	}
 }
 
@@ -197,7 +198,8 @@ func (e *element) ignorable(on bool, before, after *element) bool {
 		if e.piece.text == "" {
 			return true
 		}
-		return on && allBlank(e.piece.text) && ((before == nil && e.atTop()) || before.silent()) && ((after == nil && e.atTop()) || after.silent())
+		return on && allBlank(e.piece.text) && ((before == nil && e.atTop()) || before.silent()) &&
+			((after == nil && e.atTop()) || after.silent())
 	}
 	return false
 }

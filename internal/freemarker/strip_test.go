@@ -21,8 +21,10 @@ func TestLongLineWithTrim(t *testing.T) {
 // TestOutlineOfMisfits gives files whose tags do not fit: nothing is stripped, and the parser says what is wrong.
 func TestOutlineOfMisfits(t *testing.T) {
 	for _, src := range []string{
-		"<#if x>", "</#if>", "<#if x></#list>", "<@a>", "</@a>", "<#else>", "<#attempt>", "<#attempt></#attempt>", "<#attempt><#recover>",
-		"<#switch x><#case 1>", "<#sep>", "<#list x as y><#sep>", "<#assign x>", "<#macro x>", "<#compress><#if x></#compress></#if>",
+		"<#if x>", "</#if>", "<#if x></#list>", "<@a>", "</@a>", "<#else>", "<#attempt>",
+		"<#attempt></#attempt>", "<#attempt><#recover>",
+		"<#switch x><#case 1>", "<#sep>", "<#list x as y><#sep>", "<#assign x>",
+		"<#macro x>", "<#compress><#if x></#compress></#if>",
 		strings.Repeat("<#if x>", 300), "<#recover>", "<#case 1>",
 	} {
 		var e *Error

@@ -54,8 +54,11 @@ func (l Limits) within() Limits {
 		return v
 	}
 	return Limits{
-		Output: bound(l.Output, MaxOutputBytes), Work: bound(l.Work, MaxWorkBytes), Steps: bound(l.Steps, MaxSteps),
-		Calls: bound(l.Calls, MaxCalls), Time: time.Duration(bound(int(l.Time), int(MaxTime))),
+		Output: bound(l.Output, MaxOutputBytes),
+		Work:   bound(l.Work, MaxWorkBytes),
+		Steps:  bound(l.Steps, MaxSteps),
+		Calls:  bound(l.Calls, MaxCalls),
+		Time:   time.Duration(bound(int(l.Time), int(MaxTime))),
 	}
 }
 
@@ -97,7 +100,8 @@ func parse(name, src string, o Options) (t *Template, size int, err error) {
 	}
 	s := &source{name: name, text: src}
 	if len(src) > MaxTemplateBytes {
-		return nil, 0, s.errorAt(0, ParsePhase, Limit, "the template is %d bytes long; at most %d are allowed", len(src), MaxTemplateBytes)
+		return nil, 0, s.errorAt(0, ParsePhase, Limit, "the template is %d bytes long; at most %d are allowed",
+			len(src), MaxTemplateBytes)
 	}
 	if at := badUTF8(src); at >= 0 {
 		return nil, 0, s.errorAt(at, ParsePhase, Syntax, "the template is not valid UTF-8 here; save it in that encoding")
@@ -190,14 +194,19 @@ func (t *Template) Render(ctx context.Context, data *Value) (string, error) {
 	return text, err
 }
 
-// RenderWithUses also returns which variables of data the rendering read, up to an error. Both text and error may depend on these, and
-// on no others.
+// RenderWithUses also returns which variables of data the rendering read, up to an error. Both text and error may
+// depend on these, and on no others.
 func (t *Template) RenderWithUses(ctx context.Context, data *Value) (text string, read Uses, err error) {
 	if data == nil {
 		data = NewObject().Value()
 	}
 	if data.kind != kindObject {
-		return "", read, &Error{Template: t.src.name, Phase: DataPhase, Kind: Type, Message: "the data must be a JSON object, name: value"}
+		return "", read, &Error{
+			Template: t.src.name,
+			Phase:    DataPhase,
+			Kind:     Type,
+			Message:  "the data must be a JSON object, name: value",
+		}
 	}
 	ctx, cancel := context.WithTimeout(ctx, t.limits.Time)
 	defer cancel()

@@ -29,7 +29,10 @@ func failure(t *testing.T, src, data string) *Error {
 
 func TestMissingVariableExplains(t *testing.T) {
 	e := failure(t, "a\n  ${db.port}\n", `{"db": {}}`)
-	for _, want := range []string{"line 2, column 5: ", "the variable port in db is missing", "neither a setting nor a default", "db.port!default", "<#if db.port??>"} {
+	for _, want := range []string{
+		"line 2, column 5: ", "the variable port in db is missing", "neither a setting nor a default",
+		"db.port!default", "<#if db.port??>",
+	} {
 		if !strings.Contains(e.Error(), want) {
 			t.Errorf("%q does not say %q", e, want)
 		}
@@ -79,10 +82,14 @@ func TestErrorsNameTheConstruct(t *testing.T) {
 func TestErrorsKeepSecrets(t *testing.T) {
 	const data = `{"s": "hunter2", "o": {"k": "hunter2"}, "l": ["hunter2"], "e": "hunter2.x", "m": "${hunter2}", "b": "${hunter2"}`
 	for _, src := range []string{
-		"${s?number}", "${s?boolean}", "${s?date('yyyy')}", "<#stop s>", "<#stop 'a ${s}'>", "${s * 2}", "<#if s></#if>", "${o}", "${l}", "${l[s]}", "${o[s]}",
-		"${s?eval}", "${e?eval}", "<@m?interpret/>", "<@b?interpret/>", "${s?eval_json}", "${s[99]}", "${s[1..99]}", "${s?string('a')}", "${'a'?replace('a', s, s)}",
-		"${'a'?matches('(' + s)}", "${l?sort_by(s)}", "<#setting number_format=s>${1.5?string('0')}<#stop>", "<#setting locale=s>", "${s()}", "<@s/>", "${s.x}",
-		"<#attempt>${s?number}<#recover>${.error}<#stop .error></#attempt>", "${s?url(s)}", "${s?switch('x', 1)}", "${s?substring(50)}", "<#list s as x></#list>",
+		"${s?number}", "${s?boolean}", "${s?date('yyyy')}", "<#stop s>", "<#stop 'a ${s}'>", "${s * 2}",
+		"<#if s></#if>", "${o}", "${l}", "${l[s]}", "${o[s]}",
+		"${s?eval}", "${e?eval}", "<@m?interpret/>", "<@b?interpret/>", "${s?eval_json}", "${s[99]}", "${s[1..99]}",
+		"${s?string('a')}", "${'a'?replace('a', s, s)}",
+		"${'a'?matches('(' + s)}", "${l?sort_by(s)}", "<#setting number_format=s>${1.5?string('0')}<#stop>",
+		"<#setting locale=s>", "${s()}", "<@s/>", "${s.x}",
+		"<#attempt>${s?number}<#recover>${.error}<#stop .error></#attempt>", "${s?url(s)}", "${s?switch('x', 1)}",
+		"${s?substring(50)}", "<#list s as x></#list>",
 	} {
 		if e := failure(t, src, data); strings.Contains(e.Error(), "hunter2") {
 			t.Errorf("%q: the error quotes the value: %v", src, e)

@@ -55,8 +55,10 @@ type exprLexer struct {
 // operators, longest first. Words for operators are names until here.
 func operators() []string {
 	return []string{
-		"&amp;&amp;", "&lt;=", "&gt;=", "..&lt;", "-&gt;", "&lt;", "&gt;", "..<", "..!", "..*", "...", "..", "??", "!=", "==", "<=", ">=", "&&", "||", "->",
-		"+=", "-=", "*=", "/=", "%=", "++", "--", "?", "!", "=", "<", ">", "&", "|", "+", "-", "*", "/", "%", ".", ",", ":", ";",
+		"&amp;&amp;", "&lt;=", "&gt;=", "..&lt;", "-&gt;", "&lt;", "&gt;", "..<", "..!", "..*", "...", "..",
+		"??", "!=", "==", "<=", ">=", "&&", "||", "->",
+		"+=", "-=", "*=", "/=", "%=", "++", "--", "?", "!", "=", "<", ">", "&", "|",
+		"+", "-", "*", "/", "%", ".", ",", ":", ";",
 		"(", ")", "[", "]", "{", "}",
 	}
 }
@@ -134,7 +136,12 @@ func (l *exprLexer) all(room *arena[token]) []token {
 		t := l.next()
 		if room.used+len(out) > maxTokens {
 			at := l.at(l.pos)
-			t = token{kind: tokError, start: at, end: at, err: l.src.errorAt(at, ParsePhase, Limit, "the template's expressions have more than %d parts", maxTokens)}
+			t = token{
+				kind:  tokError,
+				start: at,
+				end:   at,
+				err:   l.src.errorAt(at, ParsePhase, Limit, "the template's expressions have more than %d parts", maxTokens),
+			}
 		}
 		out = append(out, t)
 		if t.kind == tokEnd || t.kind == tokError {
@@ -177,7 +184,10 @@ func (l *exprLexer) next() token {
 		if l.end == endLimit {
 			return token{kind: tokEnd, start: l.at(start), end: l.at(start), spaced: spaced}
 		}
-		return l.failed(max(start-1, 0), "the file ends inside %s", map[ending]string{endTag: "a tag; its > is missing", endBrace: "an interpolation; its } is missing"}[l.end])
+		return l.failed(max(start-1, 0), "the file ends inside %s", map[ending]string{
+			endTag:   "a tag; its > is missing",
+			endBrace: "an interpolation; its } is missing",
+		}[l.end])
 	}
 	t := l.scan()
 	t.spaced = spaced
@@ -265,7 +275,8 @@ func (l *exprLexer) name() token {
 	for l.pos < l.limit && ((l.text[l.pos] >= 'a' && l.text[l.pos] <= 'z') || l.text[l.pos] == '_') {
 		l.pos++
 	}
-	if l.pos < l.limit && l.text[l.pos] < utf8.RuneSelf && l.text[l.pos] != '\\' && !nameStart(rune(l.text[l.pos])) && !unicode.IsDigit(rune(l.text[l.pos])) {
+	if l.pos < l.limit && l.text[l.pos] < utf8.RuneSelf && l.text[l.pos] != '\\' &&
+		!nameStart(rune(l.text[l.pos])) && !unicode.IsDigit(rune(l.text[l.pos])) {
 		return token{kind: tokName, text: l.text[start:l.pos]}
 	}
 	l.pos = start
@@ -320,7 +331,8 @@ func (l *exprLexer) quoted(raw bool) token {
 		}
 	}
 	line, column := l.src.position(l.at(start))
-	return l.failed(max(l.pos-1, start), "the text that begins in line %d, column %d has no closing %s", line, column, string(q))
+	return l.failed(max(l.pos-1, start), "the text that begins in line %d, column %d has no closing %s",
+		line, column, string(q))
 }
 
 // escape reads what follows a backslash in a quoted text.

@@ -13,9 +13,9 @@ type Uses struct {
 // Reads says whether the template may read a variable.
 func (u Uses) Reads(name string) bool { return u.Any || u.Names[name] }
 
-// Uses tells which variables of the data the template may read, from its text alone. What a loop, a macro or a lambda names
-// itself does not count there (an item that is null would show the variable of the same name: that is left out); what #assign
-// makes does, since it may be missing where it is read.
+// Uses tells which variables of the data the template may read, from its text alone. What a loop, a macro or a lambda
+// names itself does not count there (an item that is null would show the variable of the same name: that is left out);
+// what #assign makes does, since it may be missing where it is read.
 func (t *Template) Uses() Uses {
 	w := &useWalk{uses: Uses{Names: map[string]bool{}}, bound: map[string]int{}}
 	for _, m := range t.macros {
@@ -212,9 +212,11 @@ func (x *special) holdsData() bool {
 	return false
 }
 
-// MayUse says, without parsing, whether a template could read one of the variables: cheap, and never wrong when it says no.
+// MayUse says, without parsing, whether a template could read one of the variables: cheap, and never wrong when it says
+// no.
 func MayUse(text string, names ...string) bool {
-	for _, way := range []string{"eval", "interpret", "data_model", "globals", "vars", `\`} { // a name may be written with escapes
+	// A name may be written with escapes.
+	for _, way := range []string{"eval", "interpret", "data_model", "globals", "vars", `\`} {
 		if strings.Contains(text, way) {
 			return true
 		}

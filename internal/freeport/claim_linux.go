@@ -25,8 +25,8 @@ func claim(port int) (bool, error) {
 	return false, fmt.Errorf("claim port %d: %w", port, err)
 }
 
-// holdForks keeps this process from starting others until release is called. A child has copies of all sockets until it executes its
-// program, so a port would stay in use after its socket is closed here.
+// holdForks keeps this process from starting others until release is called. A child has copies of all sockets until it
+// executes its program, so a port would stay in use after its socket is closed here.
 func holdForks() (release func()) {
 	syscall.ForkLock.RLock()
 	return syscall.ForkLock.RUnlock

@@ -1,7 +1,7 @@
 // Package freeport reserves ports for servers that are stopped and restarted on the same address.
 //
-// Port 0 does not work for these. The kernel picks it from the ephemeral range, so an outgoing connection can take the port while
-// the server is down.
+// Port 0 does not work for these. The kernel picks it from the ephemeral range, so an outgoing connection can take the
+// port while the server is down.
 package freeport
 
 import (
@@ -23,8 +23,9 @@ const (
 	rangeFile = "/proc/sys/net/ipv4/ip_local_port_range"
 )
 
-// Take returns n distinct ports of host that are free for TCP and UDP, outside the ephemeral range if possible. On Linux they stay
-// reserved until this process exits: no call of Take in any process returns them again. It is safe for concurrent use.
+// Take returns n distinct ports of host that are free for TCP and UDP, outside the ephemeral range if possible. On
+// Linux they stay reserved until this process exits: no call of Take in any process returns them again. It is safe for
+// concurrent use.
 func Take(host string, n int) ([]int, error) {
 	first, size := searchRange()
 	var ports []int

@@ -54,7 +54,8 @@ func TestPortStaysReservedUntilItsProcessExits(t *testing.T) {
 		_, _ = io.Copy(io.Discard, os.Stdin) // until the parent has checked the port
 		return
 	}
-	other := exec.Command(os.Args[0], "-test.run=^TestPortStaysReservedUntilItsProcessExits$") //nolint:gosec // this test itself
+	other := exec.Command(os.Args[0],
+		"-test.run=^TestPortStaysReservedUntilItsProcessExits$") //nolint:gosec // this test itself
 	other.Env = append(os.Environ(), "FREEPORT_HOLDS=1")
 	stdin, err := other.StdinPipe()
 	if err != nil {

@@ -13,8 +13,8 @@ const maxSize = 5000
 
 var errTooLarge = errors.New("it is too large: use fewer rules, and shorter repetitions in patterns")
 
-// sizeOf returns the size of a schema: the number of its JSON values, of which objects count ten times, and the cost of its patterns. It
-// stops counting above limit.
+// sizeOf returns the size of a schema: the number of its JSON values, of which objects count ten times, and the cost of
+// its patterns. It stops counting above limit.
 func sizeOf(v any, limit int) int {
 	size := 1
 	switch v := v.(type) {
@@ -51,18 +51,20 @@ func patternSize(text string, limit int) int {
 	return cost
 }
 
-// Checker checks the values of one request. It bounds what all checks take together, since a check cannot be interrupted. The zero value is
-// ready for use.
+// Checker checks the values of one request. It bounds what all checks take together, since a check cannot be
+// interrupted. The zero value is ready for use.
 type Checker struct{ work int }
 
-// maxWork bounds the sum of the sizes of schemas times those of their values. The most expensive checks within it take some seconds.
+// maxWork bounds the sum of the sizes of schemas times those of their values. The most expensive checks within it take
+// some seconds.
 const maxWork = 1 << 26
 
 // compileWork is what compiling a schema takes, as bytes of a value whose check takes as long.
 const compileWork = 20
 
-// Check validates a value against a schema. The error says where and why, without quoting the value. null is no value, and accepted.
-// Numbers and booleans are also accepted as text, and text as numbers and booleans, since users on a command line type both alike. Check also returns an error if the checks so far would take too long with this one.
+// Check validates a value against a schema. The error says where and why, without quoting the value. null is no value,
+// and accepted. Numbers and booleans are also accepted as text, and text as numbers and booleans, since users on a
+// command line type both alike. Check also returns an error if the checks so far would take too long with this one.
 func (c *Checker) Check(s *Schema, value json.RawMessage) error {
 	return c.CheckMasked(s, value, Mask{})
 }

@@ -23,13 +23,25 @@ func listOf(n int, format string) string {
 func TestExpensiveSchemasAreRefused(t *testing.T) {
 	numbers := listOf(40_000, "[%d]")
 	for name, c := range map[string]struct{ schema, value, want string }{
-		"many subschemas":             {`{"items": {"allOf": ` + listOf(100_000, "{}") + `}}`, `[1]`, "too large"},
-		"many repetitions":            {`{"pattern": "` + strings.Repeat("x{1000}", 3000) + `"}`, `"x"`, "too large"},
-		"repetitions of repetitions":  {`{"pattern": "` + strings.Repeat("(?:x{30}){30}", 100) + `"}`, `"x"`, "too large"},
-		"ranges without case":         {`{"pattern": "(?i)` + strings.Repeat("[B-\U0001e942]", 50) + `"}`, `"x"`, "too large"},
-		"repetitions in names":        {`{"patternProperties": {"` + strings.Repeat("x{1000}", 3000) + `": {}}}`, `{"x": 1}`, "too large"},
+		"many subschemas":            {`{"items": {"allOf": ` + listOf(100_000, "{}") + `}}`, `[1]`, "too large"},
+		"many repetitions":           {`{"pattern": "` + strings.Repeat("x{1000}", 3000) + `"}`, `"x"`, "too large"},
+		"repetitions of repetitions": {`{"pattern": "` + strings.Repeat("(?:x{30}){30}", 100) + `"}`, `"x"`, "too large"},
+		"ranges without case": {
+			`{"pattern": "(?i)` + strings.Repeat("[B-\U0001e942]", 50) + `"}`,
+			`"x"`,
+			"too large",
+		},
+		"repetitions in names": {
+			`{"patternProperties": {"` + strings.Repeat("x{1000}", 3000) + `": {}}}`,
+			`{"x": 1}`,
+			"too large",
+		},
 		"many values to compare with": {`{"items": {"enum": ` + numbers + `}}`, numbers, "too large"},
-		"a long text and a pattern":   {`{"pattern": "^(?:(?:a?b?){400})*c$"}`, `"` + strings.Repeat("ab", 400_000) + `"`, "simplify the schema"},
+		"a long text and a pattern": {
+			`{"pattern": "^(?:(?:a?b?){400})*c$"}`,
+			`"` + strings.Repeat("ab", 400_000) + `"`,
+			"simplify the schema",
+		},
 		"a long list and some values": {`{"items": {"enum": ` + listOf(2000, "[%d]") + `}}`, numbers, "simplify the schema"},
 	} {
 		t.Run(name, func(t *testing.T) {
@@ -50,7 +62,8 @@ func TestOrdinarySchemasCheckLargeValues(t *testing.T) {
 		{`{"type": "string", "secret": true, "description": "a certificate"}`, `"` + strings.Repeat("x", 1<<20) + `"`},
 		{`{"enum": ` + listOf(1000, `"zone %d"`) + `}`, `"zone 7"`},
 		{`{"type": "string", "pattern": "^[A-Za-z0-9._-]{1,255}$"}`, `"example"`},
-		{`{"items": {"type": "object", "properties": {"name": {"type": "string"}, "uid": {"type": "integer"}}}}`, listOf(10_000, `{"name": "user", "uid": %d}`)},
+		{`{"items": {"type": "object", "properties": {"name": {"type": "string"}, "uid": {"type": "integer"}}}}`,
+			listOf(10_000, `{"name": "user", "uid": %d}`)},
 	} {
 		s, err := Compile(json.RawMessage(c.schema))
 		if err == nil {

@@ -1,5 +1,6 @@
-// Package jsonschema validates values against the JSON Schema of parameters and settings: draft 2020-12 with the additions of the API
-// contract (section 3.2). Its cost is bounded: references are refused, patterns are RE2, and large schemas check only short values.
+// Package jsonschema validates values against the JSON Schema of parameters and settings: draft 2020-12 with the
+// additions of the API contract (section 3.2). Its cost is bounded: references are refused, patterns are RE2, and large
+// schemas check only short values.
 package jsonschema
 
 import (
@@ -68,7 +69,8 @@ func (nowhere) Load(string) (any, error) {
 	return nil, errors.New("external schemas are not supported")
 }
 
-// decode decodes JSON with numbers as written. It refuses numbers beyond the range of a float64, which could take any amount of memory.
+// decode decodes JSON with numbers as written. It refuses numbers beyond the range of a float64, which could take any
+// amount of memory.
 func decode(raw json.RawMessage) (any, error) {
 	v, err := jsonschema.UnmarshalJSON(bytes.NewReader(raw))
 	if err != nil {
@@ -99,8 +101,8 @@ func finite(v any) error {
 	return nil
 }
 
-// ours converts a schema of the contract to the standard: "required": true of a property becomes an entry in the list of the enclosing
-// object. It refuses unsupported keywords; path locates them in the error.
+// ours converts a schema of the contract to the standard: "required": true of a property becomes an entry in the list
+// of the enclosing object. It refuses unsupported keywords; path locates them in the error.
 func ours(s map[string]any, path string) error {
 	for _, word := range []string{"$ref", "$dynamicRef", "$recursiveRef", "$schema", "$id"} {
 		if _, ok := s[word]; ok {
@@ -261,7 +263,8 @@ func leaf(e *jsonschema.ValidationError) *jsonschema.ValidationError {
 	return e
 }
 
-// certainLeaf is leaf for the errors of a value that do not depend on its masked strings. It returns nil if there is none.
+// certainLeaf is leaf for the errors of a value that do not depend on its masked strings. It returns nil if there is
+// none.
 func certainLeaf(e *jsonschema.ValidationError, value any, mask Mask) (first *jsonschema.ValidationError) {
 	at := valueAt(value, e.InstanceLocation)
 	if text, ok := at.(string); ok && mask.hides(text) {

@@ -75,7 +75,8 @@ func TestCompileRefuses(t *testing.T) {
 
 func FuzzCheck(f *testing.F) {
 	f.Add([]byte(`{"type": "integer", "minimum": 3}`), []byte(`"12"`))
-	f.Add([]byte(`{"properties": {"a": {"required": true, "pattern": "^x"}}, "anyOf": [{}, {"not": {}}]}`), []byte(`{"a": "y"}`))
+	f.Add([]byte(`{"properties": {"a": {"required": true, "pattern": "^x"}}, "anyOf": [{}, {"not": {}}]}`),
+		[]byte(`{"a": "y"}`))
 	f.Add([]byte(`{"items": [1], "uniqueItems": true}`), []byte(`[1, 1]`))
 	f.Fuzz(func(t *testing.T, schema, value []byte) {
 		s, err := Compile(schema)

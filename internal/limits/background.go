@@ -16,17 +16,17 @@ const (
 	maxBackground = 8                      // works at once; each may be a rendering with its memory
 )
 
-// Background lets a loop over all organizations go on while the work of one takes long. The zero value is ready. Only one goroutine may
-// use it.
+// Background lets a loop over all organizations go on while the work of one takes long. The zero value is ready. Only
+// one goroutine may use it.
 type Background struct {
 	wg      sync.WaitGroup
 	results map[string]chan error // of the work that Do has not waited for, by party
 	slots   chan struct{}
 }
 
-// Do runs work and returns its error. If that takes long, it returns ErrPending, and the work goes on. Then further calls for the party run
-// nothing, up to the one that finds the work ended: what they would do was decided before. That call returns the error of the work, or else
-// ErrPending. On a nil Background, Do always waits.
+// Do runs work and returns its error. If that takes long, it returns ErrPending, and the work goes on. Then further
+// calls for the party run nothing, up to the one that finds the work ended: what they would do was decided before. That
+// call returns the error of the work, or else ErrPending. On a nil Background, Do always waits.
 func (b *Background) Do(party string, work func() error) error {
 	if b == nil {
 		return work()

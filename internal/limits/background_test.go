@@ -14,7 +14,10 @@ func TestSlowWorkGoesOnInTheBackgroundAndItsErrorIsReturnedLater(t *testing.T) {
 		var b limits.Background
 		end := make(chan error)
 		runs := 0
-		count := func() error { runs++; return nil }
+		count := func() error {
+			runs++
+			return nil
+		}
 		expect := func(party string, work func() error, want error, wantRuns int) {
 			t.Helper()
 			if err := b.Do(party, work); !errors.Is(err, want) || runs != wantRuns {

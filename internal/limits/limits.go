@@ -1,5 +1,6 @@
-// Package limits bounds what an agent, a token, an organization or an address may use of what all of them share. All bounds are
-// fields of Limits, so that they can be compared and documented together; Turns, Rates and Shares enforce them.
+// Package limits bounds what an agent, a token, an organization or an address may use of what all of them share. All
+// bounds are fields of Limits, so that they can be compared and documented together; Turns, Rates and Shares enforce
+// them.
 package limits
 
 // Limits are the bounds of one node. docs/reference/cluster.md lists them for operators.
@@ -41,7 +42,8 @@ type Limits struct {
 	QueueBytes          int     // of all messages to one agent, unacknowledged ones included
 	BrokerBytes         int     // of all messages from agents, and again of all messages to agents; each may use as much as is left
 
-	// What one agent or token may send. The broker stops reading from those that send more, and the leader drops the excess.
+	// What one agent or token may send. The broker stops reading from those that send more, and the leader drops the
+	// excess.
 	MessagesPerSecond   float64
 	BytesPerSecond      int
 	HeartbeatsPerSecond float64
@@ -60,14 +62,45 @@ type Limits struct {
 // Default returns the bounds of an ordinary node.
 func Default() Limits {
 	return Limits{
-		Renderings: 2, Transfers: 8, Requests: 500, Watches: 20_000, RequestsWaiting: 100, APIConnections: 4_000, Passwords: 2, PasswordsWaiting: 200,
-		RequestBytes: 160 << 20, AccountWrites: 1, ErrorsPerSecond: 200, PlatformBytes: 64 << 20, PlatformCalls: 64, PlatformCallsAtOnce: 8,
-		Deliveries: 64, DeliveriesAtOnce: 8, DeliveriesWaiting: 5_000, WebhookRuns: 8,
-		Connections: 50_000, ConnectionsPerAgent: 8, ConnectionsPerToken: 512, SilentConnections: 4_000,
-		LoginsPerSecond: 200, LoginsPerUser: 20, Channels: 32, QueuesPerConnection: 4, ConsumersPerQueue: 64, UnackedMessages: 4096,
-		MessageBytes: 20 << 20, QueueBytes: 64 << 20, BrokerBytes: 256 << 20,
-		MessagesPerSecond: 100, BytesPerSecond: 4 << 20, HeartbeatsPerSecond: 1,
-		Streams: 1024, StreamsPerAgent: 256,
-		FetchedMessages: 20_000, Queries: 256, ComplianceErrors: 1_000, ComplianceBytes: 1 << 20,
+		Renderings:          2,
+		Transfers:           8,
+		Requests:            500,
+		Watches:             20_000,
+		RequestsWaiting:     100,
+		APIConnections:      4_000,
+		Passwords:           2,
+		PasswordsWaiting:    200,
+		RequestBytes:        160 << 20,
+		AccountWrites:       1,
+		ErrorsPerSecond:     200,
+		PlatformBytes:       64 << 20,
+		PlatformCalls:       64,
+		PlatformCallsAtOnce: 8,
+		Deliveries:          64,
+		DeliveriesAtOnce:    8,
+		DeliveriesWaiting:   5_000,
+		WebhookRuns:         8,
+		Connections:         50_000,
+		ConnectionsPerAgent: 8,
+		ConnectionsPerToken: 512,
+		SilentConnections:   4_000,
+		LoginsPerSecond:     200,
+		LoginsPerUser:       20,
+		Channels:            32,
+		QueuesPerConnection: 4,
+		ConsumersPerQueue:   64,
+		UnackedMessages:     4096,
+		MessageBytes:        20 << 20,
+		QueueBytes:          64 << 20,
+		BrokerBytes:         256 << 20,
+		MessagesPerSecond:   100,
+		BytesPerSecond:      4 << 20,
+		HeartbeatsPerSecond: 1,
+		Streams:             1024,
+		StreamsPerAgent:     256,
+		FetchedMessages:     20_000,
+		Queries:             256,
+		ComplianceErrors:    1_000,
+		ComplianceBytes:     1 << 20,
 	}
 }

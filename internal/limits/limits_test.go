@@ -175,7 +175,8 @@ func TestInTurns(t *testing.T) {
 		had  map[string]int
 		want string
 	}{{nil, "a1 b1 c1 a2 b2 a3"}, {map[string]int{"a": 1}, "b1 c1 a1 b2 a2 a3"}} {
-		if got := strings.Join(limits.InTurns([]string{"a1", "a2", "a3", "b1", "b2", "c1"}, party, c.had), " "); got != c.want {
+		if got := strings.Join(limits.InTurns([]string{"a1", "a2", "a3", "b1", "b2", "c1"}, party, c.had),
+			" "); got != c.want {
 			t.Errorf("with %v: %s, want %s", c.had, got, c.want)
 		}
 	}

@@ -23,8 +23,8 @@ type listener struct {
 	exempt func(netip.Addr) bool
 }
 
-// NewListener returns a listener that closes a new connection at once if total are open, or if its Network has n or its half of what is
-// left. Addresses for which exempt returns true are only limited by total.
+// NewListener returns a listener that closes a new connection at once if total are open, or if its Network has n or its
+// half of what is left. Addresses for which exempt returns true are only limited by total.
 func NewListener(ln net.Listener, total, n int, exempt func(netip.Addr) bool) net.Listener {
 	return &listener{ln, NewShares(total), NewTurns(total, n, 0), exempt}
 }
@@ -57,7 +57,10 @@ func (l *listener) admit(remote net.Addr) (release func()) {
 		end()
 		return nil
 	}
-	return func() { l.all.Add(-1, party...); end() }
+	return func() {
+		l.all.Add(-1, party...)
+		end()
+	}
 }
 
 // limitedConn counts until it is closed.

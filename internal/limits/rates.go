@@ -26,8 +26,8 @@ func NewRates(perSecond float64, burst int) *Rates {
 	return &Rates{perSecond: perSecond, burst: burst, of: of}
 }
 
-// Take takes n from the allowance of a party. If less is left, it takes nothing and returns how long to wait for it. An n above the
-// burst counts as the burst.
+// Take takes n from the allowance of a party. If less is left, it takes nothing and returns how long to wait for it. An
+// n above the burst counts as the burst.
 func (r *Rates) Take(name string, n int) (wait time.Duration) {
 	r.mu.Lock()
 	defer r.mu.Unlock()

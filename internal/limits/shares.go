@@ -2,9 +2,10 @@ package limits
 
 import "sync"
 
-// Shares divides a capacity, such as bytes or places, between parties. Each may use as much as is left: one party gets half, three
-// get a quarter each, and there is always some left for one more. A party is named by a path, such as an organization and one of its
-// agents; an agent then may use as much as its organization has left. Shares is safe for concurrent use.
+// Shares divides a capacity, such as bytes or places, between parties. Each may use as much as is left: one party gets
+// half, three get a quarter each, and there is always some left for one more. A party is named by a path, such as an
+// organization and one of its agents; an agent then may use as much as its organization has left. Shares is safe for
+// concurrent use.
 type Shares struct {
 	mu   sync.Mutex
 	left int

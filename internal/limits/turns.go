@@ -13,8 +13,8 @@ import (
 // ErrBusy is returned by Turns.Acquire if too many requests of the party wait already.
 var ErrBusy = errors.New("too many requests are waiting: try again later")
 
-// Turns shares slots between parties, such as organizations. Waiting parties get free slots in turns, however many requests each of
-// them has. It is safe for concurrent use.
+// Turns shares slots between parties, such as organizations. Waiting parties get free slots in turns, however many
+// requests each of them has. It is safe for concurrent use.
 type Turns struct {
 	perParty, maxWaiting int
 
@@ -130,8 +130,8 @@ func (t *Turns) forget(name string, p *party) {
 	}
 }
 
-// InTurns sorts what several parties want so that they take turns; what one party wants stays in order. had is how much each party has
-// already; nil is nothing.
+// InTurns sorts what several parties want so that they take turns; what one party wants stays in order. had is how much
+// each party has already; nil is nothing.
 func InTurns[T any](all []T, party func(T) string, had map[string]int) []T {
 	type place struct {
 		value T

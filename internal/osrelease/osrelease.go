@@ -19,7 +19,8 @@ func Read(root string) Release {
 	return Parse(string(data))
 }
 
-// Parse returns the variables of an os-release file, without their quotes. It ignores other lines and does not undo escapes.
+// Parse returns the variables of an os-release file, without their quotes. It ignores other lines and does not undo
+// escapes.
 func Parse(content string) Release {
 	r := Release{}
 	for line := range strings.Lines(content) {

@@ -22,7 +22,8 @@ func TestReadPrefersEtc(t *testing.T) {
 		{"etc", "\nID='debian'", []string{"debian"}},
 	} {
 		dir := filepath.Join(root, c.dir)
-		if err := errors.Join(os.MkdirAll(dir, 0o700), os.WriteFile(dir+"/os-release", []byte(c.content), 0o600)); err != nil {
+		if err := errors.Join(os.MkdirAll(dir, 0o700),
+			os.WriteFile(dir+"/os-release", []byte(c.content), 0o600)); err != nil {
 			t.Fatal(err)
 		}
 		if got := Read(root).IDs(); !slices.Equal(got, c.want) {

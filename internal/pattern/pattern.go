@@ -1,5 +1,5 @@
-// Package pattern compiles the regular expressions of tenants. It estimates the cost of each step before it takes it: a short
-// expression can take seconds to parse, and hundreds of megabytes to compile.
+// Package pattern compiles the regular expressions of tenants. It estimates the cost of each step before it takes it: a
+// short expression can take seconds to parse, and hundreds of megabytes to compile.
 package pattern
 
 import (
@@ -12,7 +12,8 @@ import (
 )
 
 // ErrTooLarge means that an expression costs more than its limit.
-var ErrTooLarge = errors.New("the regular expression is too large: use fewer repetitions, and smaller ranges of characters with (?i)")
+var ErrTooLarge = errors.New(
+	"the regular expression is too large: use fewer repetitions, and smaller ranges of characters with (?i)")
 
 // The parts of a cost. Its unit is one instruction of a compiled expression.
 const (
@@ -23,8 +24,8 @@ const (
 	lastFoldedRune = 0x1ffff
 )
 
-// Cost returns about how many instructions an expression has, plus the work of parsing it. It takes time in proportion to limit and the
-// length of the text at most. Errors: ErrTooLarge, *syntax.Error.
+// Cost returns about how many instructions an expression has, plus the work of parsing it. It takes time in proportion
+// to limit and the length of the text at most. Errors: ErrTooLarge, *syntax.Error.
 func Cost(text string, limit int) (int, error) {
 	cost := parseCost(text)
 	if cost > limit {

@@ -26,7 +26,10 @@ func TestWaitEndsOnSuccessLimitOrPermanentError(t *testing.T) {
 		synctest.Test(t, func(t *testing.T) {
 			start := time.Now()
 			tries := 0
-			err := poll.Wait(t.Context(), "it", time.Minute, func(context.Context) (bool, error) { tries++; return c.cond(tries) })
+			err := poll.Wait(t.Context(), "it", time.Minute, func(context.Context) (bool, error) {
+				tries++
+				return c.cond(tries)
+			})
 			_, last := c.cond(tries)
 			if fmt.Sprint(err) != c.want || time.Since(start) != c.took || errors.Is(err, broken) != (last != nil) {
 				t.Errorf("%s: %v after %s, want %s after %s", name, err, time.Since(start), c.want, c.took)
@@ -55,7 +58,10 @@ func (f *failing) Fatal(args ...any)           { f.failure = fmt.Sprint(args...)
 
 func TestUntilFailsAfterTimeoutOrBeforeDeadline(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		for left, want := range map[time.Duration]string{time.Hour: "waited 2m0s for it", 10 * time.Second: "waited 9s for it"} {
+		for left, want := range map[time.Duration]string{
+			time.Hour:        "waited 2m0s for it",
+			10 * time.Second: "waited 9s for it",
+		} {
 			f := &failing{TB: t, deadline: time.Now().Add(left)}
 			poll.Until(f, "it", func() bool { return false })
 			if f.failure != want {

@@ -26,7 +26,10 @@ func TestWatchdogIsFedOnlyWhileProbeReturns(t *testing.T) {
 	s := &Service{log: slog.New(slog.DiscardHandler), socket: socket}
 	step := make(chan bool)
 	defer close(step)
-	s.SetProbe(func() { <-step; <-step })
+	s.SetProbe(func() {
+		<-step
+		<-step
+	})
 	go s.feedWatchdog(t.Context(), time.Millisecond)
 	step <- true
 	s.Ready("a\nMAINPID=1")

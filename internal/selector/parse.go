@@ -1,4 +1,5 @@
-// Package selector parses strings that select hosts, such as `app:web env:prod -state:ready`. It knows the syntax, but not the keys.
+// Package selector parses strings that select hosts, such as `app:web env:prod -state:ready`. It knows the syntax, but
+// not the keys.
 package selector
 
 import (
@@ -120,7 +121,8 @@ func (p *parser) take(prefix string) (found bool) {
 func (p *parser) keyword(word string) bool {
 	p.rest = strings.TrimLeft(p.rest, spaces)
 	n := len(word)
-	if len(p.rest) < n || !strings.EqualFold(p.rest[:n], word) || (len(p.rest) > n && !strings.Contains(spaces+"(", p.rest[n:n+1])) {
+	if len(p.rest) < n || !strings.EqualFold(p.rest[:n], word) ||
+		(len(p.rest) > n && !strings.Contains(spaces+"(", p.rest[n:n+1])) {
 		return false
 	}
 	p.rest = strings.TrimLeft(p.rest[n:], spaces)
@@ -294,8 +296,8 @@ func (p *parser) word(stops string) (Value, error) {
 	return Value{string(text), pattern}, nil
 }
 
-// Match reports whether a whole text matches a pattern, in which * stands for any characters and ? for one. Unlike in path.Match,
-// slashes and brackets are ordinary characters.
+// Match reports whether a whole text matches a pattern, in which * stands for any characters and ? for one. Unlike in
+// path.Match, slashes and brackets are ordinary characters.
 func Match(pattern, text string) bool {
 	var afterStar, retry string
 	starred := false

@@ -9,7 +9,10 @@ import (
 )
 
 func TestParseRefusesIncompleteSelectors(t *testing.T) {
-	for _, text := range []string{"-", "a or", "or a", "a and or b", "(a", "a)", "()", `a:"b`, "{a", ":a", "a:b,", "a != b", "\xff", strings.Repeat("(", 1000), strings.Repeat("a", 2000)} {
+	for _, text := range []string{
+		"-", "a or", "or a", "a and or b", "(a", "a)", "()", `a:"b`, "{a", ":a", "a:b,", "a != b", "\xff",
+		strings.Repeat("(", 1000), strings.Repeat("a", 2000),
+	} {
 		if tree, err := Parse(text); err == nil {
 			t.Errorf("%.20q is parsed as %v", text, tree)
 		}
@@ -26,7 +29,15 @@ func TestQuotedValuesAreLiteral(t *testing.T) {
 }
 
 func TestMatchTakesWildcards(t *testing.T) {
-	for pattern, want := range map[string]bool{"*": true, "a*b": true, "a/?[*": true, "*ab*": true, "*a": false, "a/??[*": false, "": false} {
+	for pattern, want := range map[string]bool{
+		"*":      true,
+		"a*b":    true,
+		"a/?[*":  true,
+		"*ab*":   true,
+		"*a":     false,
+		"a/??[*": false,
+		"":       false,
+	} {
 		if Match(pattern, "a/é[aab") != want {
 			t.Errorf("%q matches: %v", pattern, !want)
 		}

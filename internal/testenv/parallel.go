@@ -8,11 +8,12 @@ import (
 	"testing"
 )
 
-// Parallel prepares a test binary for parallel tests; call it from TestMain. It lets at least n tests run at once, since tests
-// that wait for timers and disks leave the processors idle. It does not override -parallel, and not -short, with which the race
-// detector runs.
+// Parallel prepares a test binary for parallel tests; call it from TestMain. It lets at least n tests run at once,
+// since tests that wait for timers and disks leave the processors idle. It does not override -parallel, and not -short,
+// with which the race detector runs.
 func Parallel(n int) {
-	// httptest.Server.Close closes the idle connections of the default transport, which can break a request of another test.
+	// httptest.Server.Close closes the idle connections of the default transport, which can break a request of another
+	// test.
 	http.DefaultTransport = struct{ http.RoundTripper }{http.DefaultTransport}
 
 	flag.Parse()

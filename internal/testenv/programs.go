@@ -16,8 +16,8 @@ import (
 // binVariable names the directory of programs that are already built. The Makefile sets it.
 const binVariable = "MUSTER_TEST_BIN"
 
-// Programs returns the directory of muster and muster-agent. Without $MUSTER_TEST_BIN it runs make build. Callers in all
-// processes wait for one another, so only the first one links.
+// Programs returns the directory of muster and muster-agent. Without $MUSTER_TEST_BIN it runs make build. Callers in
+// all processes wait for one another, so only the first one links.
 func Programs(t testing.TB) string {
 	t.Helper()
 	if dir := os.Getenv(binVariable); dir != "" {
@@ -60,7 +60,8 @@ func buildIn(root string) (string, error) {
 	return dir, os.Setenv(binVariable, dir)
 }
 
-// listSources lists each directory of the source tree. go test then drops its cached result when a source of the programs changes.
+// listSources lists each directory of the source tree. go test then drops its cached result when a source of the
+// programs changes.
 func listSources(root, bin string) error {
 	return filepath.WalkDir(root, func(path string, d fs.DirEntry, err error) error {
 		if err == nil && d.IsDir() && path != root && (path == bin || strings.HasPrefix(d.Name(), ".")) {

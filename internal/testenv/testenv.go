@@ -7,8 +7,9 @@ import (
 	"testing"
 )
 
-// Shared returns the path of a file or directory below $MUSTER_SHARED, which has material of others that this repository
-// does not contain. If the variable is not set, the test is switched off: Shared returns false, and the test returns.
+// Shared returns the path of a file or directory below $MUSTER_SHARED, which has material of others that this
+// repository does not contain. If the variable is not set, the test is switched off: Shared returns false, and the test
+// returns.
 func Shared(t testing.TB, name string) (path string, on bool) {
 	t.Helper()
 	dir := os.Getenv("MUSTER_SHARED")
@@ -26,8 +27,8 @@ func Shared(t testing.TB, name string) (path string, on bool) {
 	return path, true
 }
 
-// Conda returns the directory of the programs that scripts/setup-lab has installed from conda-forge under a name. If they are
-// missing, it skips the test.
+// Conda returns the directory of the programs that scripts/setup-lab has installed from conda-forge under a name. If
+// they are missing, it skips the test.
 func Conda(t testing.TB, name string) string {
 	t.Helper()
 	cache, _ := os.UserCacheDir() // then nothing is found

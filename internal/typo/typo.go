@@ -3,8 +3,8 @@ package typo
 
 import "strings"
 
-// Likely reports whether two words differ by one typing error, or by two if they are long. Short words are often similar, so they
-// do not count. Neither does a difference of case.
+// Likely reports whether two words differ by one typing error, or by two if they are long. Short words are often
+// similar, so they do not count. Neither does a difference of case.
 func Likely(a, b string) bool {
 	if strings.EqualFold(a, b) {
 		return false

@@ -38,9 +38,14 @@ const (
 
 // agentSection measures how much memory and processor time an agent uses.
 func agentSection() section {
-	return section{name: "agent", baseline: "-", run: runAgent, rows: []expectedRow{
-		{rowAgentSize, AtMost(binaryBudget)}, {rowAgentMemory, AtMost(memoryBudget)}, {rowAgentTime, None()},
-	}}
+	return section{
+		name:     "agent",
+		baseline: "-",
+		run:      runAgent,
+		rows: []expectedRow{
+			{rowAgentSize, AtMost(binaryBudget)}, {rowAgentMemory, AtMost(memoryBudget)}, {rowAgentTime, None()},
+		},
+	}
 }
 
 func runAgent(ctx context.Context, r *run) (err error) {
@@ -76,11 +81,14 @@ type managedHost struct {
 	installation time.Duration
 }
 
-// maxCreated is the number of files up to which the agent creates them. More exist already, since each waits for the disk.
+// maxCreated is the number of files up to which the agent creates them. More exist already, since each waits for the
+// disk.
 const maxCreated = 1000
 
 // startHost starts an agent in a new organization and installs count files, which are divided among applications.
-func startHost(ctx context.Context, r *run, s *site.Site, name string, count, applications int) (h *managedHost, err error) {
+func startHost(
+	ctx context.Context, r *run, s *site.Site, name string, count, applications int,
+) (h *managedHost, err error) {
 	s.Org = name
 	h = &managedHost{params: s.Params("host", name)}
 	if h.client, err = s.Client(0); err != nil {
@@ -135,12 +143,14 @@ func (h *managedHost) upload(ctx context.Context, s *site.Site, applications int
 		name := fmt.Sprint(s.Org, a)
 		from := a * h.files.count / applications
 		to := (a + 1) * h.files.count / applications
-		err = errors.Join(err, w.JSON(path.Join("applications", name, archive.Definition), h.files.application(name, from, to)))
+		err = errors.Join(err,
+			w.JSON(path.Join("applications", name, archive.Definition), h.files.application(name, from, to)))
 		for i := from; i < to && err == nil; i++ {
 			err = w.File(path.Join("applications", name, archive.FilesFolder, fileName(i)), []byte(content(i)))
 		}
 	}
-	err = errors.Join(err, w.JSON(path.Join("environments", s.Env, archive.Definition), map[string]string{"name": s.Env}), w.Close())
+	err = errors.Join(err,
+		w.JSON(path.Join("environments", s.Env, archive.Definition), map[string]string{"name": s.Env}), w.Close())
 	if err == nil {
 		_, err = h.client.ImportOrganization(ctx, &packed, int64(packed.Len()), client.WithName(s.Org))
 	}
@@ -150,7 +160,13 @@ func (h *managedHost) upload(ctx context.Context, s *site.Site, applications int
 // change sends a request that causes one change, and waits until its success is recorded.
 func (h *managedHost) change(ctx context.Context, operation string, body any) error {
 	c, rollout := h.client.TrackRollout()
-	if err := c.Call(ctx, client.Op{Name: operation, Params: h.params, Body: body, Query: url.Values{"wait": {limit.String()}}}, nil); err != nil {
+	if err := c.Call(ctx,
+		client.Op{
+			Name:   operation,
+			Params: h.params,
+			Body:   body,
+			Query:  url.Values{"wait": {limit.String()}},
+		}, nil); err != nil {
 		return err
 	}
 	progress, err := rollout.Wait(ctx, time.Second, nil)
@@ -162,9 +178,15 @@ func (h *managedHost) change(ctx context.Context, operation string, body any) er
 
 // tool returns the tool that applies the host again by a request.
 func (h *managedHost) tool() *tool {
-	return &tool{name: h.agent.Host, files: h.files, every: 1, times: map[int][]float64{}, apply: func(ctx context.Context) error {
-		return h.change(ctx, "host.compliance.rebuild", nil)
-	}}
+	return &tool{
+		name:  h.agent.Host,
+		files: h.files,
+		every: 1,
+		times: map[int][]float64{},
+		apply: func(ctx context.Context) error {
+			return h.change(ctx, "host.compliance.rebuild", nil)
+		},
+	}
 }
 
 // measureIdle measures the agent once its first checks are over. It then checks that the agent watches the files.
@@ -176,10 +198,12 @@ func (h *managedHost) measureIdle(ctx context.Context, idle time.Duration) (memo
 	if err := errors.Join(err, h.files.damage(1)); err != nil {
 		return 0, 0, err
 	}
-	return memory, processor, poll.Wait(ctx, "the compliance error of a changed file", limit, func(ctx context.Context) (bool, error) {
-		es, err := client.List[model.ComplianceError](ctx, h.client, client.Op{Name: "host.compliance.list", Params: h.params})
-		return len(es) == 1 && es[0].Name == fileName(0), err
-	})
+	return memory, processor, poll.Wait(ctx, "the compliance error of a changed file",
+		limit, func(ctx context.Context) (bool, error) {
+			es, err := client.List[model.ComplianceError](ctx, h.client,
+				client.Op{Name: "host.compliance.list", Params: h.params})
+			return len(es) == 1 && es[0].Name == fileName(0), err
+		})
 }
 
 // sleep waits for d or the end of ctx.

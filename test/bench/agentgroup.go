@@ -105,7 +105,9 @@ func (g *agentGroup) enroll(ctx context.Context, a enrollArgs) error {
 		g.machines = append(g.machines, m)
 		starting.Go(func() error {
 			return g.agents.start(ctx, token, hostName(i), slices.Concat(g.urls[first:], g.urls[:first]), agent.Options{
-				NetDial: m.dial, Connected: m.setConnected, Collections: []resource.Collection{idleCollection{"files", m}, idleCollection{"services", m}},
+				NetDial:     m.dial,
+				Connected:   m.setConnected,
+				Collections: []resource.Collection{idleCollection{"files", m}, idleCollection{"services", m}},
 			})
 		})
 	}

@@ -42,10 +42,17 @@ const (
 
 // agentsSection measures three nodes with many connected agents, which run in child processes.
 func agentsSection() section {
-	return section{name: "agents", onRequest: true, baseline: "wanted", run: runAgents, rows: []expectedRow{
-		{rowAgentsConnected, AtLeast(1)}, {rowAgentsIdle, None()}, {rowAgentsRestart, AtMost(returnBar)}, {rowAgentsSetting, AtMost(0)},
-		{rowAgentsDropped, AtMost(0)}, {rowAgentsReturn, AtMost(returnBar)}, {rowAgentsMemory, None()},
-	}}
+	return section{
+		name:      "agents",
+		onRequest: true,
+		baseline:  "wanted",
+		run:       runAgents,
+		rows: []expectedRow{
+			{rowAgentsConnected, AtLeast(1)}, {rowAgentsIdle, None()},
+			{rowAgentsRestart, AtMost(returnBar)}, {rowAgentsSetting, AtMost(0)},
+			{rowAgentsDropped, AtMost(0)}, {rowAgentsReturn, AtMost(returnBar)}, {rowAgentsMemory, None()},
+		},
+	}
 }
 
 // crowd is a site with many agents.
@@ -69,9 +76,13 @@ func runAgents(ctx context.Context, r *run) (err error) {
 		states = r.dir
 	}
 	defer func() { err = errors.Join(err, os.RemoveAll(states)) }()
-	c.site, err = site.Start(ctx, site.Config{Bin: r.bin, Dir: r.dir, Place: func(i int) site.Place {
-		return site.Place{Prefix: []string{"env", fmt.Sprint("MUSTER_PPROF=127.0.0.1:", c.profiles[i])}}
-	}})
+	c.site, err = site.Start(ctx, site.Config{
+		Bin: r.bin,
+		Dir: r.dir,
+		Place: func(i int) site.Place {
+			return site.Place{Prefix: []string{"env", fmt.Sprint("MUSTER_PPROF=127.0.0.1:", c.profiles[i])}}
+		},
+	})
 	if err != nil {
 		return err
 	}
@@ -80,7 +91,9 @@ func runAgents(ctx context.Context, r *run) (err error) {
 		return err
 	}
 	var errs []error
-	for _, step := range []func(context.Context) error{c.measureIdle, c.measureRestart, c.measureSetting, c.measureOverload, c.measureMemory} {
+	for _, step := range []func(context.Context) error{
+		c.measureIdle, c.measureRestart, c.measureSetting, c.measureOverload, c.measureMemory,
+	} {
 		if err := step(ctx); err != nil { // the other steps may still have results
 			r.log("failed: %v", err)
 			errs = append(errs, err)
@@ -103,7 +116,12 @@ func (c *crowd) setUp(ctx context.Context, states string, wanted int) error {
 		return err
 	}
 	// A busy cluster may elect another leader.
-	c.admin, err = client.New(client.Config{URL: c.site.Nodes[0].API(), User: "admin", Password: strings.TrimSpace(string(password)), RetryFor: time.Minute})
+	c.admin, err = client.New(client.Config{
+		URL:      c.site.Nodes[0].API(),
+		User:     "admin",
+		Password: strings.TrimSpace(string(password)),
+		RetryFor: time.Minute,
+	})
 	if err != nil {
 		return err
 	}
@@ -137,7 +155,8 @@ func (c *crowd) setUp(ctx context.Context, states string, wanted int) error {
 	if _, err := c.waitUntil(ctx, "all agents are connected and idle", c.idle); err != nil {
 		c.log("the nodes are not idle, so the next result is too high: %v", err)
 	}
-	c.result(Compare(rowAgentsConnected, []float64{float64(c.enrolled)}, []float64{float64(wanted)}, AtLeast(1)), "set up in %.0f s", time.Since(start).Seconds())
+	c.result(Compare(rowAgentsConnected, []float64{float64(c.enrolled)}, []float64{float64(wanted)}, AtLeast(1)),
+		"set up in %.0f s", time.Since(start).Seconds())
 	return ctx.Err()
 }
 
@@ -155,7 +174,8 @@ func (c *crowd) enroll(ctx context.Context, wanted int) error {
 				var token spec.EnrollToken
 				count := min(agentsPerBatch, end-first)
 				body := spec.EnrollTokenRequest{Uses: &count, Expires: "1h", Applications: []string{"web"}}
-				if err := c.admin.Call(ctx, client.Op{Name: "enrolltokens.create", Params: in("env", fleetEnv), Body: body}, &token); err != nil {
+				if err := c.admin.Call(ctx, client.Op{Name: "enrolltokens.create", Params: in("env", fleetEnv), Body: body},
+					&token); err != nil {
 					return err
 				}
 				if err := group.call(ctx, "enroll", enrollArgs{token.Token, first, count}, nil); err != nil {
@@ -193,8 +213,11 @@ func (c *crowd) ask(ctx context.Context, what string) (agentCounts, error) {
 	return all, nil
 }
 
-// waitUntil checks a condition every second, and logs the progress. An error of the condition means that it does not hold yet.
-func (c *crowd) waitUntil(ctx context.Context, what string, holds func(context.Context, agentCounts) error) (agentCounts, error) {
+// waitUntil checks a condition every second, and logs the progress. An error of the condition means that it does not
+// hold yet.
+func (c *crowd) waitUntil(
+	ctx context.Context, what string, holds func(context.Context, agentCounts) error,
+) (agentCounts, error) {
 	start := time.Now()
 	logged := time.Now()
 	for {
@@ -221,10 +244,12 @@ func (c *crowd) waitUntil(ctx context.Context, what string, holds func(context.C
 // back returns an error unless all agents are connected, and the cluster shows them as online.
 func (c *crowd) back(ctx context.Context, counts agentCounts) error {
 	if counts.Connected < c.enrolled {
-		return fmt.Errorf("%d of %d agents are connected, after %d attempts; lost connections: %v", counts.Connected, c.enrolled, counts.Dials, counts.Lost)
+		return fmt.Errorf("%d of %d agents are connected, after %d attempts; lost connections: %v",
+			counts.Connected, c.enrolled, counts.Dials, counts.Lost)
 	}
 	var list spec.HostList
-	err := c.admin.Call(ctx, client.Op{Name: "fleet.hosts.list", Params: in(), Query: url.Values{"q": {"agent:online"}}}, &list)
+	err := c.admin.Call(ctx,
+		client.Op{Name: "fleet.hosts.list", Params: in(), Query: url.Values{"q": {"agent:online"}}}, &list)
 	if err == nil && list.Total != c.enrolled {
 		return fmt.Errorf("%d of %d hosts are online", list.Total, c.enrolled)
 	}
@@ -289,14 +314,16 @@ func (c *crowd) measureRestart(ctx context.Context) error {
 			return err
 		}
 	}
-	counts, err := c.waitUntil(ctx, "all agents are back after the restart", func(ctx context.Context, counts agentCounts) error {
-		if counts.lost() < c.enrolled {
-			return fmt.Errorf("%d agents have noticed", counts.lost())
-		}
-		return c.back(ctx, counts)
-	})
+	counts, err := c.waitUntil(ctx, "all agents are back after the restart",
+		func(ctx context.Context, counts agentCounts) error {
+			if counts.lost() < c.enrolled {
+				return fmt.Errorf("%d agents have noticed", counts.lost())
+			}
+			return c.back(ctx, counts)
+		})
 	if err == nil {
-		c.result(Against(rowAgentsRestart, time.Since(start).Seconds(), AtMost(returnBar)), "%d attempts to connect", counts.Dials)
+		c.result(Against(rowAgentsRestart, time.Since(start).Seconds(), AtMost(returnBar)),
+			"%d attempts to connect", counts.Dials)
 	}
 	return err
 }
@@ -306,20 +333,27 @@ func (c *crowd) measureSetting(ctx context.Context) error {
 		return err
 	}
 	start := time.Now()
-	write := client.Op{Name: "settings.create", Level: "environment", Params: in("env", fleetEnv), Body: map[string]any{"key": "port", "value": 8443}}
+	write := client.Op{
+		Name:   "settings.create",
+		Level:  "environment",
+		Params: in("env", fleetEnv),
+		Body:   map[string]any{"key": "port", "value": 8443},
+	}
 	if err := c.admin.Call(ctx, write, nil); err != nil {
 		return err
 	}
-	_, failed := c.waitUntil(ctx, "the setting has reached all agents", func(ctx context.Context, counts agentCounts) error {
-		if reached := counts.Once + counts.More; reached < c.enrolled {
-			return fmt.Errorf("%d of %d have it", reached, c.enrolled)
-		}
-		return c.idle(ctx, counts)
-	})
+	_, failed := c.waitUntil(ctx, "the setting has reached all agents",
+		func(ctx context.Context, counts agentCounts) error {
+			if reached := counts.Once + counts.More; reached < c.enrolled {
+				return fmt.Errorf("%d of %d have it", reached, c.enrolled)
+			}
+			return c.idle(ctx, counts)
+		})
 	counts, err := c.ask(ctx, "count") // now that no order is open
 	if err == nil {
 		c.result(Against(rowAgentsSetting, float64(c.enrolled-counts.Once), AtMost(0)),
-			"after %.0f s; %d got it more often; %d connections were lost", time.Since(start).Seconds(), counts.More, counts.lost())
+			"after %.0f s; %d got it more often; %d connections were lost",
+			time.Since(start).Seconds(), counts.More, counts.lost())
 	}
 	return errors.Join(failed, err)
 }

@@ -38,7 +38,8 @@ func (l *commandLab) run(argv ...string) (string, float64) {
 	cmd.Env = []string{
 		"PATH=" + l.bin + ":" + os.Getenv("PATH"), "HOME=" + l.dir, "LC_ALL=C.UTF-8", "MUSTER_API=" + l.site.Nodes[0].API(),
 		"MUSTER_ORGANIZATION=" + l.site.Org, "XDG_CONFIG_HOME=" + l.dir,
-		"ANSIBLE_PIPELINING=true", "ANSIBLE_HOST_KEY_CHECKING=false", "ANSIBLE_SSH_CONTROL_PATH_DIR=" + l.dir, "ANSIBLE_HOME=" + l.dir,
+		"ANSIBLE_PIPELINING=true", "ANSIBLE_HOST_KEY_CHECKING=false",
+		"ANSIBLE_SSH_CONTROL_PATH_DIR=" + l.dir, "ANSIBLE_HOME=" + l.dir,
 		"ANSIBLE_SSH_ARGS=-o ControlMaster=auto -o ControlPersist=60s -o UserKnownHostsFile=/dev/null",
 	}
 	start := time.Now()
@@ -64,18 +65,24 @@ func (l *commandLab) addGuest(name, token string) string {
 	g.Put(l.b, filepath.Join(l.bin, "muster-agent"), "/usr/bin/muster-agent", 0o755)
 	g.Put(l.b, token, "/etc/muster-token", 0o600)
 	g.MustRun(l.b, "systemctl", "start", "ssh")
-	g.MustRun(l.b, "systemd-run", "--unit", "muster-agent", "muster-agent", "run", "--token-file", "/etc/muster-token", "--bus", l.site.Nodes[0].BusURL())
+	g.MustRun(l.b, "systemd-run", "--unit", "muster-agent", "muster-agent", "run", "--token-file",
+		"/etc/muster-token", "--bus", l.site.Nodes[0].BusURL())
 	return g.Address
 }
 
-// BenchmarkCommandAgainstAnsible times both command lines from their start to their end, in turns, after a round that warms up.
+// BenchmarkCommandAgainstAnsible times both command lines from their start to their end, in turns, after a round that
+// warms up.
 func BenchmarkCommandAgainstAnsible(b *testing.B) {
 	guest.Require(b)
 	l := &commandLab{b: b, bin: testenv.Programs(b), dir: b.TempDir(), net: guest.NewNetwork(b)}
 	var err error
 	l.site, err = site.Start(b.Context(), site.Config{
-		Bin: l.bin, Dir: b.TempDir(), Nodes: 1, Host: l.net.Address, Prefix: []string{"ip", "netns", "exec", l.net.Name},
-		Dial: func(_ context.Context, _, address string) (net.Conn, error) { return l.net.Dial(address) },
+		Bin:    l.bin,
+		Dir:    b.TempDir(),
+		Nodes:  1,
+		Host:   l.net.Address,
+		Prefix: []string{"ip", "netns", "exec", l.net.Name},
+		Dial:   func(_ context.Context, _, address string) (net.Conn, error) { return l.net.Dial(address) },
 	})
 	l.must(err)
 	b.Cleanup(func() { _ = l.site.Stop() })
@@ -96,15 +103,18 @@ func BenchmarkCommandAgainstAnsible(b *testing.B) {
 	var ours, theirs []float64
 	for range 6 {
 		out, took := l.run("muster", "run", "-q", "name:g*", "--", "uname")
-		other, tookOther := l.run("ansible", "all", "-i", addresses, "-u", "root", "--private-key", filepath.Join(l.dir, "key"),
+		other, tookOther := l.run("ansible", "all", "-i", addresses, "-u", "root",
+			"--private-key", filepath.Join(l.dir, "key"),
 			"-f", strconv.Itoa(*guestCount), "-e", "ansible_python_interpreter=/usr/bin/python3", "-m", "command", "-a", "uname")
-		if !strings.Contains(out, fmt.Sprintf("%d of %[1]d hosts succeeded", *guestCount)) || !strings.Contains(out, "Linux") || strings.Count(other, "Linux") != *guestCount {
+		if !strings.Contains(out, fmt.Sprintf("%d of %[1]d hosts succeeded", *guestCount)) ||
+			!strings.Contains(out, "Linux") || strings.Count(other, "Linux") != *guestCount {
 			b.Fatalf("not all guests have run it:\n%s\n%s", out, other)
 		}
 		ours = append(ours, took)
 		theirs = append(theirs, tookOther)
 	}
-	row := Compare(fmt.Sprintf("a command on %d guests, ms; times faster than ansible", *guestCount), ours[1:], theirs[1:], AtLeast(10))
+	row := Compare(fmt.Sprintf("a command on %d guests, ms; times faster than ansible", *guestCount),
+		ours[1:], theirs[1:], AtLeast(10))
 	row.Ratio = 1 / row.Ratio
 	row.Holds = row.Bar.holds(row.Ratio)
 	l.must(cmp.Or(Print(os.Stdout, "ansible", []Row{row}), Write("../../bench/ansible.json", []Row{row})))

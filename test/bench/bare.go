@@ -61,7 +61,8 @@ func newBare(_ context.Context, raw json.RawMessage) (_ part, err error) {
 	}
 	rc := timing().RaftConfig(raft.ServerID(a.Name))
 	rc.Logger = silent
-	rc.CommitTimeout = raft.DefaultConfig().CommitTimeout // otherwise its idle leader would take processor time from Muster
+	// Otherwise its idle leader would take processor time from Muster.
+	rc.CommitTimeout = raft.DefaultConfig().CommitTimeout
 	r, err := raft.NewRaft(rc, machine, cache, store, raft.NewInmemSnapshotStore(), trans)
 	return &bare{raft: r, addr: trans.LocalAddr(), store: store, value: text()}, err
 }
@@ -78,7 +79,11 @@ func openStore(kind, dir string) (s raftStore, err error) {
 		return nil, fmt.Errorf("making a directory: %w", err)
 	}
 	if kind == storeBolt {
-		s, err = raftboltdb.New(raftboltdb.Options{Path: filepath.Join(dir, "log.db"), BoltOptions: storage.BoltOptions(), MsgpackUseNewTimeFormat: true})
+		s, err = raftboltdb.New(raftboltdb.Options{
+			Path:                    filepath.Join(dir, "log.db"),
+			BoltOptions:             storage.BoltOptions(),
+			MsgpackUseNewTimeFormat: true,
+		})
 	} else {
 		s, err = wal.Open(dir, wal.WithSegmentSize(16<<20), wal.WithLogger(hclog.NewNullLogger())) // as in Muster
 	}
@@ -99,7 +104,10 @@ func (b *bare) do(ctx context.Context, what string, raw json.RawMessage) (any, e
 		}
 		return nil, b.raft.BootstrapCluster(c).Error()
 	case "state":
-		return nodeState{Leader: b.raft.State() == raft.Leader, Voters: len(b.raft.GetConfiguration().Configuration().Servers)}, nil
+		return nodeState{
+			Leader: b.raft.State() == raft.Leader,
+			Voters: len(b.raft.GetConfiguration().Configuration().Servers),
+		}, nil
 	case "load":
 		a, err := decode[loadArgs](raw)
 		if err != nil {
@@ -134,10 +142,13 @@ type bareRow struct {
 type bareMachine struct{ db *memdb.MemDB }
 
 func newBareMachine() (*bareMachine, error) {
-	db, err := memdb.NewMemDB(&memdb.DBSchema{Tables: map[string]*memdb.TableSchema{"rows": {Name: "rows", Indexes: map[string]*memdb.IndexSchema{
-		"id":     {Name: "id", Unique: true, Indexer: &memdb.StringFieldIndex{Field: "Key"}},
-		"ranges": {Name: "ranges", Indexer: &memdb.StringSliceFieldIndex{Field: "Ranges"}},
-	}}}})
+	db, err := memdb.NewMemDB(&memdb.DBSchema{Tables: map[string]*memdb.TableSchema{"rows": {
+		Name: "rows",
+		Indexes: map[string]*memdb.IndexSchema{
+			"id":     {Name: "id", Unique: true, Indexer: &memdb.StringFieldIndex{Field: "Key"}},
+			"ranges": {Name: "ranges", Indexer: &memdb.StringSliceFieldIndex{Field: "Ranges"}},
+		},
+	}}})
 	return &bareMachine{db}, err
 }
 

@@ -67,7 +67,8 @@ func TestLeaderStaysOnBusyMachine(t *testing.T) {
 	}
 }
 
-// writers is the number of clients that write one value after the other. The busy processes leave each about 50 writes a second.
+// writers is the number of clients that write one value after the other. The busy processes leave each about 50 writes
+// a second.
 const writers = 4
 
 // keepLeader fails the test if there is an election while the machine is busy.
@@ -97,7 +98,10 @@ func keepLeader(t *testing.T, muster *Muster, load string, busy time.Duration) {
 		if err := hog.Start(); err != nil {
 			t.Fatal(err)
 		}
-		defer func() { _ = hog.Process.Kill(); _ = hog.Wait() }()
+		defer func() {
+			_ = hog.Process.Kill()
+			_ = hog.Wait()
+		}()
 	}
 	var writes, slowest atomic.Int64
 	group := errgroup.Group{}
@@ -122,7 +126,8 @@ func keepLeader(t *testing.T, muster *Muster, load string, busy time.Duration) {
 	if err != nil {
 		t.Fatal(err)
 	}
-	t.Logf("%.0f writes a second for %s, the slowest in %s", float64(writes.Load())/busy.Seconds(), busy, time.Duration(slowest.Load()))
+	t.Logf("%.0f writes a second for %s, the slowest in %s",
+		float64(writes.Load())/busy.Seconds(), busy, time.Duration(slowest.Load()))
 	if after.Term != before.Term {
 		t.Errorf("%d elections in %s, and %s leads instead of %s", after.Term-before.Term, busy, after.Leader, before.Leader)
 	}

@@ -17,9 +17,14 @@ const (
 // commitsSection compares commits of a cluster with those of plain hashicorp/raft, which uses the same log
 // store and settings.
 func commitsSection() section {
-	return section{name: "commits", baseline: "bare raft", run: runCommits, rows: []expectedRow{
-		{rowCommits64, AtLeast(0.75)}, {rowCommits256, AtLeast(0.75)}, {rowCommitsP50, AtMost(1.25)},
-	}}
+	return section{
+		name:     "commits",
+		baseline: "bare raft",
+		run:      runCommits,
+		rows: []expectedRow{
+			{rowCommits64, AtLeast(0.75)}, {rowCommits256, AtLeast(0.75)}, {rowCommitsP50, AtMost(1.25)},
+		},
+	}
 }
 
 func runCommits(ctx context.Context, r *run) (err error) {
@@ -62,7 +67,11 @@ func runCommits(ctx context.Context, r *run) (err error) {
 		clients int
 		value   func(loadResult) float64
 		bar     Bar
-	}{{rowCommits64, 64, rate, AtLeast(0.75)}, {rowCommits256, 256, rate, AtLeast(0.75)}, {rowCommitsP50, 1, p50, AtMost(1.25)}} {
+	}{
+		{rowCommits64, 64, rate, AtLeast(0.75)},
+		{rowCommits256, 256, rate, AtLeast(0.75)},
+		{rowCommitsP50, 1, p50, AtMost(1.25)},
+	} {
 		s := results[row.clients]
 		r.add(Compare(row.name, each(s.muster, row.value), each(s.baseline, row.value), row.bar))
 	}

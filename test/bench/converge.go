@@ -30,7 +30,8 @@ type comparison struct {
 	damaged        int
 }
 
-// comparisons returns the rows about speed. A lower bound says how many times faster the tool has to be, an upper bound how many times slower it may be.
+// comparisons returns the rows about speed. A lower bound says how many times faster the tool has to be, an upper bound
+// how many times slower it may be.
 func comparisons() (out []comparison) {
 	for i, work := range []string{"no change", "10 repaired"} {
 		add := func(name, tool, baseline string, bar Bar) {

@@ -20,7 +20,9 @@ type loadResult struct {
 
 // drive lets clients commit one after another for a time. commit returns false if a commit was refused; an
 // error ends the load.
-func drive(ctx context.Context, a loadArgs, commit func(ctx context.Context, client int) (bool, error)) (loadResult, error) {
+func drive(
+	ctx context.Context, a loadArgs, commit func(ctx context.Context, client int) (bool, error),
+) (loadResult, error) {
 	var wg sync.WaitGroup
 	took := make([][]time.Duration, a.Clients)
 	errs := make([]error, a.Clients)

@@ -19,7 +19,12 @@ const (
 
 // failoverSection kills the leaders of both systems in turn. Both use default settings.
 func failoverSection() section {
-	return section{name: "failover", baseline: "etcd 3.4", run: runFailover, rows: []expectedRow{{rowFailover, AtMost(1)}, {rowWorst, AtMost(2)}}}
+	return section{
+		name:     "failover",
+		baseline: "etcd 3.4",
+		run:      runFailover,
+		rows:     []expectedRow{{rowFailover, AtMost(1)}, {rowWorst, AtMost(2)}},
+	}
 }
 
 func runFailover(ctx context.Context, r *run) (err error) {

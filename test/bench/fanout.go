@@ -97,7 +97,12 @@ func measureCommand(ctx context.Context, r *run, admin *client.Client, agents in
 // runOnAgents starts a run through the API, and follows it to its end.
 func runOnAgents(ctx context.Context, admin *client.Client, command string, agents int) error {
 	var run spec.Run
-	if err := admin.Call(ctx, client.Op{Name: "inventory.runs.create", Params: in(), Body: spec.RunRequest{Command: command, Q: "agent-*"}}, &run); err != nil {
+	if err := admin.Call(ctx,
+		client.Op{
+			Name:   "inventory.runs.create",
+			Params: in(),
+			Body:   spec.RunRequest{Command: command, Q: "agent-*"},
+		}, &run); err != nil {
 		return err
 	}
 	return admin.FollowRun(ctx, fleetOrg, run.ID, false, func(p spec.RunProgress) (bool, error) {
@@ -111,11 +116,14 @@ func runOnAgents(ctx context.Context, admin *client.Client, command string, agen
 // noProcess is the name of a program that succeeds without being started.
 const noProcess = "no-process"
 
-// benchPrograms runs programs like any agent, except for noProcess. All agents share this machine, so their processes add up.
+// benchPrograms runs programs like any agent, except for noProcess. All agents share this machine, so their processes
+// add up.
 type benchPrograms struct{ *executables.Collection }
 
 // Stream implements once.Programs.
-func (p benchPrograms) Stream(ctx context.Context, argv []string, account, script string, live io.Writer) (sys.Result, error) {
+func (p benchPrograms) Stream(
+	ctx context.Context, argv []string, account, script string, live io.Writer,
+) (sys.Result, error) {
 	if argv[0] == noProcess {
 		return sys.Result{}, nil
 	}
@@ -124,12 +132,16 @@ func (p benchPrograms) Stream(ctx context.Context, argv []string, account, scrip
 
 // runProgram runs a program on all agents through the API, and waits until all results are recorded.
 func runProgram(ctx context.Context, admin *client.Client, program string, agents int) error {
-	req := model.ActionRequest{HostAction: model.HostAction{Action: "command", HostCommand: model.HostCommand{Argv: []string{program}}}, Q: "agent-*"}
+	req := model.ActionRequest{
+		HostAction: model.HostAction{Action: "command", HostCommand: model.HostCommand{Argv: []string{program}}},
+		Q:          "agent-*",
+	}
 	var ro model.Rollout
 	err := admin.Call(ctx, client.Op{Name: "rollouts.start", Params: in(), Body: req}, &ro)
 	for err == nil && ro.State == model.RolloutRunning {
 		time.Sleep(50 * time.Millisecond)
-		err = admin.Call(ctx, client.Op{Name: "rollouts.show", Params: map[string]string{"org": fleetOrg, "rollout": ro.ID}}, &ro)
+		err = admin.Call(ctx,
+			client.Op{Name: "rollouts.show", Params: map[string]string{"org": fleetOrg, "rollout": ro.ID}}, &ro)
 	}
 	if err == nil && ro.Counts.Succeeded != agents {
 		return fmt.Errorf("%s has not succeeded on all %d hosts: %+v", program, agents, ro.Counts)
@@ -137,8 +149,8 @@ func runProgram(ctx context.Context, admin *client.Client, program string, agent
 	return err
 }
 
-// startFanOut starts a broker, and clients that return each message, until ctx ends. The result publishes one message to all, and waits
-// for their replies. Like agents, they use TLS, acknowledgements and confirms.
+// startFanOut starts a broker, and clients that return each message, until ctx ends. The result publishes one message
+// to all, and waits for their replies. Like agents, they use TLS, acknowledgements and confirms.
 func startFanOut(ctx context.Context, clients int) (round func() error, err error) {
 	certified := httptest.NewTLSServer(nil) // only for its certificate
 	certified.Close()
@@ -173,7 +185,9 @@ func startFanOut(ctx context.Context, clients int) (round func() error, err erro
 }
 
 // consumeBare opens a connection that consumes a new queue.
-func consumeBare(broker net.Addr, trust *tls.Config, queue, exchange string) (*amqp.Channel, <-chan amqp.Delivery, error) {
+func consumeBare(
+	broker net.Addr, trust *tls.Config, queue, exchange string,
+) (*amqp.Channel, <-chan amqp.Delivery, error) {
 	conn, err := amqp.DialTLS("amqps://orchestrator@"+broker.String(), trust)
 	if err != nil {
 		return nil, nil, err

@@ -41,7 +41,13 @@ func (f fileSet) path(i int) string { return filepath.Join(f.dir, fileName(i)) }
 func (f fileSet) application(name string, from, to int) map[string]any {
 	var list []map[string]any
 	for i := from; i < to; i++ {
-		list = append(list, map[string]any{"name": fileName(i), "path": f.path(i), "owner": f.owner, "group": f.group, "mode": "644"})
+		list = append(list, map[string]any{
+			"name":  fileName(i),
+			"path":  f.path(i),
+			"owner": f.owner,
+			"group": f.group,
+			"mode":  "644",
+		})
 	}
 	return map[string]any{"name": name, "files": list}
 }
@@ -90,7 +96,8 @@ func (f fileSet) verify() ([]os.FileInfo, error) {
 	return infos, nil
 }
 
-// timeRepair damages n files and returns how many milliseconds repair takes. It fails unless repair writes exactly these.
+// timeRepair damages n files and returns how many milliseconds repair takes. It fails unless repair writes exactly
+// these.
 func (f fileSet) timeRepair(n int, repair func() error) (float64, error) {
 	before, err := f.verify()
 	if err := errors.Join(err, f.damage(n)); err != nil {

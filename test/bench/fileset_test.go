@@ -17,7 +17,8 @@ func TestOnlyAnExactRepairIsTimed(t *testing.T) {
 		"exact":   exact,
 		"nothing": func() error { return nil },
 		"too much": func() error {
-			return errors.Join(exact(), os.Chtimes(f.path(0), time.Time{}, time.Unix(1, 0)), os.Chtimes(f.path(1), time.Time{}, time.Unix(1, 0)))
+			return errors.Join(exact(), os.Chtimes(f.path(0), time.Time{}, time.Unix(1, 0)),
+				os.Chtimes(f.path(1), time.Time{}, time.Unix(1, 0)))
 		},
 	} {
 		if err := f.write(); err != nil {

@@ -43,16 +43,29 @@ const (
 
 // historySection measures what history costs.
 func historySection() section {
-	return section{name: "history", onRequest: true, baseline: "before", run: runHistory, rows: []expectedRow{
-		{rowHeap, AtMost(150)}, {rowHeapGrowth, AtMost(1.3)}, {rowWritten, AtMost(10)}, {rowWorkload, AtMost(1.3)},
-	}}
+	return section{
+		name:      "history",
+		onRequest: true,
+		baseline:  "before",
+		run:       runHistory,
+		rows: []expectedRow{
+			{rowHeap, AtMost(150)}, {rowHeapGrowth, AtMost(1.3)}, {rowWritten, AtMost(10)}, {rowWorkload, AtMost(1.3)},
+		},
+	}
 }
 
 // largeSection measures one node with 10,000 aged hosts in one organization.
 func largeSection() section {
-	s := section{name: "large", onRequest: true, baseline: "-", run: runLarge, rows: []expectedRow{
-		{rowLargeRestore, AtMost(3072)}, {rowLargeRestart, AtMost(10)}, {rowLargeMemory, AtMost(3072)}, {rowLargeDisk, None()},
-	}}
+	s := section{
+		name:      "large",
+		onRequest: true,
+		baseline:  "-",
+		run:       runLarge,
+		rows: []expectedRow{
+			{rowLargeRestore, AtMost(3072)}, {rowLargeRestart, AtMost(10)},
+			{rowLargeMemory, AtMost(3072)}, {rowLargeDisk, None()},
+		},
+	}
 	for _, l := range agedListings() {
 		s.rows = append(s.rows, expectedRow{l.name, AtMost(pageBar)})
 	}
@@ -74,7 +87,12 @@ func (r *run) withLone(ctx context.Context, measure func(lone) error) (err error
 		return err
 	}
 	l := lone{pprof: "127.0.0.1:" + strconv.Itoa(ports[0])}
-	if l.Site, err = site.Start(ctx, site.Config{Bin: r.bin, Dir: r.dir, Nodes: 1, Args: []string{"--pprof", l.pprof, "--snapshot-every", "0"}}); err != nil {
+	if l.Site, err = site.Start(ctx, site.Config{
+		Bin:   r.bin,
+		Dir:   r.dir,
+		Nodes: 1,
+		Args:  []string{"--pprof", l.pprof, "--snapshot-every", "0"},
+	}); err != nil {
 		return err
 	}
 	defer func() { err = errors.Join(err, l.Stop()) }()
@@ -88,8 +106,8 @@ func (r *run) withLone(ctx context.Context, measure func(lone) error) (err error
 	return nil
 }
 
-// restart kills the node after a restore, starts it, and returns its processor time until it is ready. It first waits for the checkpoint
-// that follows the restore: without that, a start loads all rows again.
+// restart kills the node after a restore, starts it, and returns its processor time until it is ready. It first waits
+// for the checkpoint that follows the restore: without that, a start loads all rows again.
 func (l lone) restart(ctx context.Context) (time.Duration, error) {
 	err := poll.Wait(ctx, "a checkpoint", 10*time.Minute, func(context.Context) (bool, error) {
 		log, err := os.ReadFile(filepath.Join(l.node.Dir, "log"))
@@ -110,7 +128,8 @@ func (l lone) restart(ctx context.Context) (time.Duration, error) {
 
 // heap returns the bytes of the node's heap after a collection.
 func (l lone) heap(ctx context.Context) (size float64, err error) {
-	req, err := http.NewRequestWithContext(ctx, http.MethodGet, "http://"+l.pprof+"/debug/pprof/heap?gc=1&debug=1", http.NoBody)
+	req, err := http.NewRequestWithContext(ctx, http.MethodGet,
+		"http://"+l.pprof+"/debug/pprof/heap?gc=1&debug=1", http.NoBody)
 	if err != nil {
 		return 0, err
 	}
@@ -159,7 +178,8 @@ func (r *run) age(ctx context.Context, l lone, a aging) (err error) {
 	aged, err := fleetseed.NewAged(ctx, store, fleetOrg, a.hosts, a.planned)
 	for day := 1; day <= days && err == nil; day++ {
 		if day%10 == 1 {
-			r.log("%s: day %d of %d hosts, after %d MiB of log", time.Since(start).Round(time.Second), day, a.hosts, store.LogBytes()/mebibyte)
+			r.log("%s: day %d of %d hosts, after %d MiB of log", time.Since(start).Round(time.Second),
+				day, a.hosts, store.LogBytes()/mebibyte)
 		}
 		if err = aged.Day(ctx); err == nil && a.after != nil {
 			err = a.after(day, store)
@@ -205,25 +225,30 @@ func (r *run) measureHeap(ctx context.Context, l lone) error {
 		return err
 	}
 	var heaps []float64
-	return r.age(ctx, l, aging{options: r.onDisk(0), hosts: hosts, planned: pick(r, 20, 2), after: func(day int, store *fleetseed.Offline) error {
-		if day != days/3 && day != days {
-			return nil
-		}
-		before, err := procNumber(os.Getpid(), "io", written)
-		if err = errors.Join(err, store.RestoreTo(ctx, l.Site)); err != nil {
-			return err
-		}
-		after, err := procNumber(os.Getpid(), "io", written)
-		heap, failed := l.heapInUse(ctx)
-		heaps = append(heaps, (heap-empty)/1000/float64(hosts))
-		if day == days {
-			r.add(Against(rowHeap, heaps[1], AtMost(150)))
-			r.add(Compare(rowHeapGrowth, heaps[1:], heaps[:1], AtMost(1.3)))
-			r.add(Against(rowWritten, 1+(before-others)/float64(store.LogBytes()), AtMost(10))) // 1 is the log itself
-		}
-		others += after - before
-		return errors.Join(err, failed)
-	}})
+	return r.age(ctx, l, aging{
+		options: r.onDisk(0),
+		hosts:   hosts,
+		planned: pick(r, 20, 2),
+		after: func(day int, store *fleetseed.Offline) error {
+			if day != days/3 && day != days {
+				return nil
+			}
+			before, err := procNumber(os.Getpid(), "io", written)
+			if err = errors.Join(err, store.RestoreTo(ctx, l.Site)); err != nil {
+				return err
+			}
+			after, err := procNumber(os.Getpid(), "io", written)
+			heap, failed := l.heapInUse(ctx)
+			heaps = append(heaps, (heap-empty)/1000/float64(hosts))
+			if day == days {
+				r.add(Against(rowHeap, heaps[1], AtMost(150)))
+				r.add(Compare(rowHeapGrowth, heaps[1:], heaps[:1], AtMost(1.3)))
+				r.add(Against(rowWritten, 1+(before-others)/float64(store.LogBytes()), AtMost(10))) // 1 is the log itself
+			}
+			others += after - before
+			return errors.Join(err, failed)
+		},
+	})
 }
 
 // heapInUse returns the heap after a restart, the duties of a new leader, and a list of hosts.
@@ -244,12 +269,18 @@ func (l lone) heapInUse(ctx context.Context) (float64, error) {
 func agedListings() (all []listing) {
 	for _, l := range listings() {
 		if l.query.Has("q") {
-			l.query = url.Values{"q": {strings.NewReplacer(".port", ".web_port", "env:prod -state:ready", "env:staging -state:error").Replace(l.query.Get("q"))}}
+			l.query = url.Values{"q": {strings.NewReplacer(".port", ".web_port", "env:prod -state:ready",
+				"env:staging -state:error").Replace(l.query.Get("q"))}}
 		}
 		all = append(all, l)
 	}
 	return append(all, listing{name: "the rollouts", route: "rollouts.list"},
-		listing{name: "the changes of a host", route: "host.changes.list", params: []string{"env", "prod", "host", fleetseed.Name(0)}, query: url.Values{"show_processed": {"true"}}})
+		listing{
+			name:   "the changes of a host",
+			route:  "host.changes.list",
+			params: []string{"env", "prod", "host", fleetseed.Name(0)},
+			query:  url.Values{"show_processed": {"true"}},
+		})
 }
 
 func runLarge(ctx context.Context, r *run) error {
@@ -261,12 +292,17 @@ func runLarge(ctx context.Context, r *run) error {
 		defer debug.SetGCPercent(debug.SetGCPercent(300))
 		roomy := r.onDisk(256 * mebibyte)
 		roomy.Engine = fleetseed.Filtered{Engine: roomy.Engine}
-		err = r.age(ctx, l, aging{options: roomy, hosts: hosts, planned: 20, after: func(day int, store *fleetseed.Offline) (err error) {
-			if day == days {
-				snapshot, err = store.Save(r.dir)
-			}
-			return err
-		}})
+		err = r.age(ctx, l, aging{
+			options: roomy,
+			hosts:   hosts,
+			planned: 20,
+			after: func(day int, store *fleetseed.Offline) (err error) {
+				if day == days {
+					snapshot, err = store.Save(r.dir)
+				}
+				return err
+			},
+		})
 		if err != nil {
 			return err
 		}

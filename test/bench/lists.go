@@ -40,17 +40,33 @@ func listings() []listing {
 	}
 	return []listing{
 		{name: "a page of 10,000 hosts with counts: processor time of the server, ms", route: hosts},
-		{name: "filtered by application, environment and state", route: hosts, query: url.Values{"q": {"app:web env:prod -state:ready"}}},
+		{
+			name:  "filtered by application, environment and state",
+			route: hosts,
+			query: url.Values{"q": {"app:web env:prod -state:ready"}},
+		},
 		{name: "filtered by bare words", route: hosts, query: url.Values{"q": {"web fra"}}},
-		{name: "filtered by setting, fact and label", route: hosts, query: url.Values{"q": {"setting.port:80 fact.os:debian label.tier:web"}}},
+		{
+			name:  "filtered by setting, fact and label",
+			route: hosts,
+			query: url.Values{"q": {"setting.port:80 fact.os:debian label.tier:web"}},
+		},
 		{name: "filtered by the version of a package", route: hosts, query: url.Values{"q": {"package.openssl<3.0.10"}}},
 		{name: "filtered by an expression", route: hosts, query: url.Values{"q": {"{fact.cpus * 20 > setting.port}"}}},
 		{name: "grouped by a label", route: hosts, query: url.Values{"group": {"label.tier"}}},
 		{name: "sorted by address", route: hosts, query: url.Values{"sort": {"-address"}}},
 		{name: "drift grouped by resource", route: "fleet.drift.list"},
 		{name: "search", route: "fleet.search", query: url.Values{"q": {"web"}}},
-		{name: "the first page after a write to a host, with the write", route: hosts, write: describe("hosts.update", "env", "prod", "host", fleetseed.Name(0))},
-		{name: "the first page after a write to an environment, with the write", route: hosts, write: describe("environments.update", "env", "prod")},
+		{
+			name:  "the first page after a write to a host, with the write",
+			route: hosts,
+			write: describe("hosts.update", "env", "prod", "host", fleetseed.Name(0)),
+		},
+		{
+			name:  "the first page after a write to an environment, with the write",
+			route: hosts,
+			write: describe("environments.update", "env", "prod"),
+		},
 	}
 }
 
@@ -115,10 +131,13 @@ func seedSite(ctx context.Context, r *run, s *site.Site, hosts int) (*client.Cli
 	if err != nil {
 		return nil, err
 	}
-	if err := admin.Call(ctx, client.Op{Name: "organizations.create", Body: map[string]string{"name": fleetOrg}}, nil); err != nil {
+	if err := admin.Call(ctx, client.Op{Name: "organizations.create", Body: map[string]string{"name": fleetOrg}},
+		nil); err != nil {
 		return nil, err
 	}
-	return admin, fleetseed.EditSite(ctx, s, r.bin, func(store state.Updater) error { return fleetseed.Seed(ctx, store, fleetOrg, hosts) })
+	return admin, fleetseed.EditSite(ctx, s, r.bin, func(store state.Updater) error {
+		return fleetseed.Seed(ctx, store, fleetOrg, hosts)
+	})
 }
 
 // waitUntilSettled waits until only the agents that run are online, and there are no more events.
@@ -129,7 +148,8 @@ func waitUntilSettled(ctx context.Context, admin *client.Client, hosts, connecte
 			return false, err
 		}
 		var list spec.HostList
-		err = admin.Call(ctx, client.Op{Name: "fleet.hosts.list", Params: in(), Query: url.Values{"q": {"agent:online"}}}, &list)
+		err = admin.Call(ctx,
+			client.Op{Name: "fleet.hosts.list", Params: in(), Query: url.Values{"q": {"agent:online"}}}, &list)
 		return list.All == hosts && list.Total == connected, err
 	})
 }
@@ -161,7 +181,12 @@ func (l listing) measure(ctx context.Context, admin *client.Client, pid, rounds 
 }
 
 func measureLargeWrite(ctx context.Context, r *run, admin *client.Client, pid int) error {
-	write := client.Op{Name: "settings.create", Level: "environment", Params: in("env", "prod"), Body: map[string]any{"key": "port", "value": 8443}}
+	write := client.Op{
+		Name:   "settings.create",
+		Level:  "environment",
+		Params: in("env", "prod"),
+		Body:   map[string]any{"key": "port", "value": 8443},
+	}
 	if err := admin.Call(ctx, write, nil); err != nil {
 		return err
 	}

@@ -26,7 +26,8 @@ func main() {
 		os.Exit(childMain(os.Args[2:]))
 	}
 	var o options
-	only := flag.String("only", "", "sections to run, separated by commas: "+strings.Join(names(sections()), ", ")+"; empty runs the first five")
+	only := flag.String("only", "",
+		"sections to run, separated by commas: "+strings.Join(names(sections()), ", ")+"; empty runs the first five")
 	flag.StringVar(&o.store, "store", storeWAL, "Raft's log store, on both sides: "+storeWAL+" or "+storeBolt)
 	flag.StringVar(&o.out, "out", "bench/results.json", "file for the results, one JSON object a line")
 	flag.StringVar(&o.bin, "bin", "bin", "directory with the built programs")
@@ -94,8 +95,11 @@ type expectedRow struct {
 }
 
 func sections() []section {
-	return []section{commitsSection(), restSection(), failoverSection(), planningSection(), agentSection(), convergeSection(), listsSection(), metricsSection(),
-		historySection(), filesSection(), organizationsSection(), largeSection(), agentsSection()}
+	return []section{
+		commitsSection(), restSection(), failoverSection(), planningSection(), agentSection(),
+		convergeSection(), listsSection(), metricsSection(),
+		historySection(), filesSection(), organizationsSection(), largeSection(), agentsSection(),
+	}
 }
 
 func find(name string) (section, bool) {
@@ -142,7 +146,10 @@ func benchmark(ctx context.Context, o options) (err error) {
 	}
 	remove := os.RemoveAll
 	if o.keep {
-		remove = func(dir string) error { _, err := fmt.Println("kept", dir); return err }
+		remove = func(dir string) error {
+			_, err := fmt.Println("kept", dir)
+			return err
+		}
 	}
 	defer func() { err = errors.Join(err, remove(dir)) }()
 	var all []Row

@@ -57,10 +57,15 @@ func results(t *testing.T, o options) ([]string, error) {
 
 func TestMissingRowDoesNotHold(t *testing.T) {
 	broken := errors.New("broken")
-	s := section{name: "s", baseline: "peer", rows: []expectedRow{{"a", AtLeast(1)}, {"b", AtLeast(1)}}, run: func(_ context.Context, r *run) error {
-		r.add(Compare("b", []float64{2}, []float64{1}, AtLeast(1)))
-		return broken
-	}}
+	s := section{
+		name:     "s",
+		baseline: "peer",
+		rows:     []expectedRow{{"a", AtLeast(1)}, {"b", AtLeast(1)}},
+		run: func(_ context.Context, r *run) error {
+			r.add(Compare("b", []float64{2}, []float64{1}, AtLeast(1)))
+			return broken
+		},
+	}
 	lines, err := results(t, options{sections: []section{s}})
 	if !errors.Is(err, broken) {
 		t.Errorf("got %v", err)

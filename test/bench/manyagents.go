@@ -71,7 +71,9 @@ func newToken(ctx context.Context, s *site.Site) (token wire.EnrollToken, err er
 }
 
 // start enrolls an agent, and runs it with the options o until ctx ends.
-func (m *manyAgents) start(ctx context.Context, token wire.EnrollToken, name string, urls []string, o agent.Options) error {
+func (m *manyAgents) start(
+	ctx context.Context, token wire.EnrollToken, name string, urls []string, o agent.Options,
+) error {
 	log := slog.New(slog.DiscardHandler)
 	folder, err := agent.OpenState(filepath.Join(m.dir, name))
 	if err != nil {

@@ -49,9 +49,16 @@ func newMember(ctx context.Context, raw json.RawMessage) (part, error) {
 	if err != nil {
 		return nil, fmt.Errorf("opening a port: %w", err)
 	}
-	cfg := cluster.Config{Name: a.Name, DataDir: a.Dir, Listener: ln, Timing: timing(), RaftStore: a.Store,
-		Tables: []state.TableDef{state.Define[benchRow](state.TableOptions[benchRow]{})},
-		Log:    slog.New(slog.NewTextHandler(os.Stderr, &slog.HandlerOptions{Level: slog.LevelError})).With("node", a.Name)}
+	cfg := cluster.Config{
+		Name:      a.Name,
+		DataDir:   a.Dir,
+		Listener:  ln,
+		Timing:    timing(),
+		RaftStore: a.Store,
+		Tables:    []state.TableDef{state.Define[benchRow](state.TableOptions[benchRow]{})},
+		Log: slog.New(slog.NewTextHandler(os.Stderr, &slog.HandlerOptions{Level: slog.LevelError})).With("node",
+			a.Name),
+	}
 	cfg.Bootstrap.Token = a.Token
 	defer heap.Loading()() // as muster server does
 	n, err := cluster.Open(ctx, cfg)

@@ -22,12 +22,19 @@ const (
 
 // metricsSection compares a cluster whose nodes are scraped with one that has no --admin-listen.
 func metricsSection() section {
-	return section{name: "metrics", onRequest: true, baseline: "no metrics", run: runMetrics, rows: []expectedRow{
-		{rowMetricsIdle, AtMost(1.05)}, {rowMetricsPut, AtLeast(0.95)}, {rowMetricsPutTime, AtMost(1.05)},
-	}}
+	return section{
+		name:      "metrics",
+		onRequest: true,
+		baseline:  "no metrics",
+		run:       runMetrics,
+		rows: []expectedRow{
+			{rowMetricsIdle, AtMost(1.05)}, {rowMetricsPut, AtLeast(0.95)}, {rowMetricsPutTime, AtMost(1.05)},
+		},
+	}
 }
 
-// runMetrics measures several pairs of clusters, since two equal clusters also differ by several percent for as long as they run.
+// runMetrics measures several pairs of clusters, since two equal clusters also differ by several percent for as long as
+// they run.
 func runMetrics(ctx context.Context, r *run) error {
 	load, err := BuildLoad(ctx, r.dir)
 	if err != nil {
@@ -55,10 +62,17 @@ func runMetrics(ctx context.Context, r *run) error {
 }
 
 // withPair starts a cluster without metrics and one with them, and scrapes the second at intervals while measure runs.
-func (r *run) withPair(ctx context.Context, pair int, measure func(context.Context, [2]*Muster, time.Duration) error) (err error) {
+func (r *run) withPair(
+	ctx context.Context, pair int, measure func(context.Context, [2]*Muster, time.Duration) error,
+) (err error) {
 	var both [2]*Muster
 	for i := range both {
-		cfg := site.Config{Bin: r.bin, Dir: filepath.Join(r.dir, fmt.Sprint(2*pair+i)), Admin: i == 1, Args: []string{"--raft-store", r.store, "--snapshot-every", "0"}}
+		cfg := site.Config{
+			Bin:   r.bin,
+			Dir:   filepath.Join(r.dir, fmt.Sprint(2*pair+i)),
+			Admin: i == 1,
+			Args:  []string{"--raft-store", r.store, "--snapshot-every", "0"},
+		}
 		if both[i], err = startMusterWith(ctx, cfg); err != nil {
 			return err
 		}
@@ -72,7 +86,8 @@ func (r *run) withPair(ctx context.Context, pair int, measure func(context.Conte
 	defer stop()
 	g, ctx := errgroup.WithContext(ctx)
 	g.Go(func() error {
-		for wait := interval / 2; pause(ctx, wait); wait = interval { // so that each interval of the measurement has one scrape
+		// So that each interval of the measurement has one scrape.
+		for wait := interval / 2; pause(ctx, wait); wait = interval {
 			if err := scrape(ctx, both[1].Site); err != nil && ctx.Err() == nil {
 				return err
 			}
@@ -146,8 +161,8 @@ func (r *run) compareIdle(ctx context.Context, both [2]*Muster, period time.Dura
 	return nil
 }
 
-// measurePuts adds the results of each cluster to loads. The first round warms up. It is long enough for the heaps to reach their size,
-// since the first use of a page is slow, and more so in a virtual machine.
+// measurePuts adds the results of each cluster to loads. The first round warms up. It is long enough for the heaps to
+// reach their size, since the first use of a page is slow, and more so in a virtual machine.
 func (r *run) measurePuts(ctx context.Context, load string, both [2]*Muster, first int, loads *[2][]LoadReport) error {
 	for round := range pick(r, 9, 2) {
 		period := pick(r, 2*time.Second, time.Second)

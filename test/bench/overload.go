@@ -14,7 +14,8 @@ import (
 	"github.com/muster-hq/muster/test/site"
 )
 
-// The nodes share their core with busyLoops other processes for starveFor, which is longer than any timeout of a connection.
+// The nodes share their core with busyLoops other processes for starveFor, which is longer than any timeout of a
+// connection.
 const (
 	busyLoops = 3
 	starveFor = 40 * time.Second
@@ -22,8 +23,8 @@ const (
 	nodesCore, agentsCore = "0", "1"
 )
 
-// measureOverload moves the nodes to one core and the agents to another. It starves the nodes and kills a follower, whose agents then
-// turn to the others. The nodes stay on their core.
+// measureOverload moves the nodes to one core and the agents to another. It starves the nodes and kills a follower,
+// whose agents then turn to the others. The nodes stay on their core.
 func (c *crowd) measureOverload(ctx context.Context) error {
 	leader, err := c.site.Leader(ctx)
 	if err != nil {
@@ -50,7 +51,8 @@ func (c *crowd) measureOverload(ctx context.Context) error {
 		"%d agents had to move; %d of %d were connected when the starvation ended", moved, starved.Connected, c.enrolled)
 	if failed == nil {
 		c.result(Against(rowAgentsReturn, time.Since(start).Seconds(), AtMost(returnBar)),
-			"with %s of starvation, nodes on one core; %d attempts to connect", pick(c.run, starveFor, time.Second), counts.Dials)
+			"with %s of starvation, nodes on one core; %d attempts to connect",
+			pick(c.run, starveFor, time.Second), counts.Dials)
 	}
 	return failed
 }
@@ -58,7 +60,8 @@ func (c *crowd) measureOverload(ctx context.Context) error {
 // separateCores pins the nodes to one core, and the agents to another.
 func (c *crowd) separateCores(ctx context.Context) (err error) {
 	pin := func(core string, pid int) {
-		if out, failed := exec.CommandContext(ctx, "taskset", "--all-tasks", "--cpu-list", "--pid", core, strconv.Itoa(pid)).CombinedOutput(); failed != nil {
+		if out, failed := exec.CommandContext(ctx, "taskset", "--all-tasks", "--cpu-list", "--pid", core,
+			strconv.Itoa(pid)).CombinedOutput(); failed != nil {
 			err = errors.Join(err, fmt.Errorf("taskset: %w: %s", failed, out))
 		}
 	}
@@ -106,7 +109,8 @@ func (c *crowd) measureMemory(ctx context.Context) error {
 	}
 	without, err := c.liveMemory(ctx)
 	if err == nil && counts.Connected > 0 {
-		c.result(Against(rowAgentsMemory, (with-without)/1000/float64(counts.Connected), None()), "the running nodes have %.0f MB with their connections", with/megabyte)
+		c.result(Against(rowAgentsMemory, (with-without)/1000/float64(counts.Connected), None()),
+			"the running nodes have %.0f MB with their connections", with/megabyte)
 	}
 	return err
 }
@@ -117,7 +121,8 @@ func (c *crowd) liveMemory(ctx context.Context) (bytes float64, err error) {
 		if !n.Running() {
 			continue
 		}
-		req, err := http.NewRequestWithContext(ctx, http.MethodGet, fmt.Sprintf("http://127.0.0.1:%d/debug/pprof/heap?gc=1&debug=1", c.profiles[i]), nil)
+		req, err := http.NewRequestWithContext(ctx, http.MethodGet,
+			fmt.Sprintf("http://127.0.0.1:%d/debug/pprof/heap?gc=1&debug=1", c.profiles[i]), nil)
 		if err != nil {
 			return 0, err
 		}

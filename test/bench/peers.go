@@ -70,12 +70,16 @@ func (p *Muster) prepare(ctx context.Context) error {
 	if err != nil {
 		return err
 	}
-	if err := c.Call(ctx, client.Op{Name: "organizations.create", Body: map[string]string{"name": loadOrg}}, nil); err != nil {
+	if err := c.Call(ctx, client.Op{Name: "organizations.create", Body: map[string]string{"name": loadOrg}},
+		nil); err != nil {
 		return fmt.Errorf("making the organization: %w", err)
 	}
 	var key model.ApplicationKey
-	op := client.Op{Name: "applicationkeys.create", Params: map[string]string{"org": loadOrg},
-		Body: map[string]string{"name": "bench", "method": model.KeyToken, "group": "users"}}
+	op := client.Op{
+		Name:   "applicationkeys.create",
+		Params: map[string]string{"org": loadOrg},
+		Body:   map[string]string{"name": "bench", "method": model.KeyToken, "group": "users"},
+	}
 	if err := c.Call(ctx, op, &key); err != nil {
 		return fmt.Errorf("making the application key: %w", err)
 	}
@@ -140,7 +144,8 @@ func StartEtcd(ctx context.Context, dir string) (*Etcd, error) {
 	for i := range 3 {
 		name := fmt.Sprintf("e%d", i)
 		p.urls = append(p.urls, at(i))
-		p.procs = append(p.procs, site.NewProcess(name, filepath.Join(dir, name, "log"), bin, "--name", name, "--data-dir", filepath.Join(dir, name, "data"),
+		p.procs = append(p.procs, site.NewProcess(name, filepath.Join(dir, name, "log"), bin, "--name",
+			name, "--data-dir", filepath.Join(dir, name, "data"),
 			"--listen-client-urls", "http://"+at(i), "--advertise-client-urls", "http://"+at(i),
 			"--listen-peer-urls", "http://"+at(3+i), "--initial-advertise-peer-urls", "http://"+at(3+i),
 			"--initial-cluster", strings.Join(members, ","), "--initial-cluster-state", "new"))
@@ -201,7 +206,8 @@ func (p *Etcd) Leader(ctx context.Context) (int, error) {
 func (p *Etcd) call(ctx context.Context, node int, path, body string, out any) error {
 	ctx, cancel := context.WithTimeout(ctx, 2*time.Second)
 	defer cancel()
-	req, err := http.NewRequestWithContext(ctx, http.MethodPost, "http://"+p.urls[node]+path, bytes.NewReader([]byte(body)))
+	req, err := http.NewRequestWithContext(ctx, http.MethodPost,
+		"http://"+p.urls[node]+path, bytes.NewReader([]byte(body)))
 	if err != nil {
 		return fmt.Errorf("call etcd: %w", err)
 	}

@@ -26,9 +26,14 @@ const (
 // planningSection measures a write that affects many hosts. The cluster has three processes; the hosts have no
 // agents.
 func planningSection() section {
-	return section{name: "planning", baseline: "before", run: runPlanning, rows: []expectedRow{
-		{rowFleetAnswer, AtMost(100)}, {rowFleetCPU, AtMost(4)}, {rowFleetOthers, AtMost(2)},
-	}}
+	return section{
+		name:     "planning",
+		baseline: "before",
+		run:      runPlanning,
+		rows: []expectedRow{
+			{rowFleetAnswer, AtMost(100)}, {rowFleetCPU, AtMost(4)}, {rowFleetOthers, AtMost(2)},
+		},
+	}
 }
 
 // The other requests are half reads of a host and half writes of a setting in another environment.
@@ -68,7 +73,8 @@ func runPlanning(ctx context.Context, r *run) (err error) {
 		if err != nil {
 			return fmt.Errorf("round %d: %w", i, err)
 		}
-		r.log("round %d: answered in %.1f ms, planned in %.1f s; p99 of other requests %.1f ms, before %.1f ms; %.2f s processor time of the leader",
+		r.log("round %d: answered in %.1f ms, planned in %.1f s; p99 of other requests %.1f ms, before %.1f ms; "+
+			"%.2f s processor time of the leader",
 			i, m.answered, m.took, m.during, m.before, m.cpu)
 		answers = append(answers, m.answered)
 		cpus = append(cpus, m.cpu)
@@ -113,7 +119,11 @@ func (f *fleet) create(ctx context.Context) error {
 		out any
 	}{
 		{client.Op{Name: "organizations.create", Body: map[string]string{"name": fleetOrg}}, nil},
-		{client.Op{Name: "applicationkeys.create", Params: in(), Body: map[string]string{"name": "bench", "method": model.KeyToken, "group": "admin"}}, &key},
+		{client.Op{
+			Name:   "applicationkeys.create",
+			Params: in(),
+			Body:   map[string]string{"name": "bench", "method": model.KeyToken, "group": "admin"},
+		}, &key},
 		{client.Op{Name: "environments.create", Params: in(), Body: map[string]string{"name": fleetEnv}}, nil},
 		{client.Op{Name: "environments.create", Params: in(), Body: map[string]string{"name": "Other"}}, nil},
 		{client.Op{Name: "applications.create", Params: in(), Body: json.RawMessage(fleetApplication)}, nil},
@@ -143,10 +153,12 @@ func (f *fleet) create(ctx context.Context) error {
 func addFileAndHandler(ctx context.Context, admin *client.Client) error {
 	app := in("app", "web", "file", "site.conf")
 	file := map[string]any{"name": "site.conf", "path": "/etc/nginx/site.conf", "mode": "644"}
-	if err := admin.Call(ctx, client.Op{Name: "files.create", Level: "application", Params: in("app", "web"), Body: file}, nil); err != nil {
+	if err := admin.Call(ctx, client.Op{Name: "files.create", Level: "application", Params: in("app", "web"), Body: file},
+		nil); err != nil {
 		return err
 	}
-	if err := admin.Upload(ctx, client.Op{Name: "files.content.set", Level: "application", Params: app}, "site.conf", []byte(fleetTemplate)); err != nil {
+	if err := admin.Upload(ctx, client.Op{Name: "files.content.set", Level: "application", Params: app},
+		"site.conf", []byte(fleetTemplate)); err != nil {
 		return err
 	}
 	var doc map[string]any
@@ -181,14 +193,19 @@ func (f *fleet) clear(ctx context.Context) error {
 		return err
 	}
 	return f.each(ctx, func(ctx context.Context, c *client.Client, i int) error {
-		return c.Call(ctx, client.Op{Name: "host.changes.clear", Params: in("env", fleetEnv, "host", hostName(i)), Query: map[string][]string{"processed_only": {"false"}}}, nil)
+		return c.Call(ctx, client.Op{
+			Name:   "host.changes.clear",
+			Params: in("env", fleetEnv, "host", hostName(i)),
+			Query:  map[string][]string{"processed_only": {"false"}},
+		}, nil)
 	})
 }
 
 // planned waits until no planning is pending.
 func (f *fleet) planned(ctx context.Context) error {
 	return poll.Wait(ctx, "the end of the planning", 3*time.Minute, func(ctx context.Context) (bool, error) {
-		left, err := client.List[model.PendingRollout](ctx, f.clients[0], client.Op{Name: "rollouts.pending.list", Params: in()})
+		left, err := client.List[model.PendingRollout](ctx, f.clients[0],
+			client.Op{Name: "rollouts.pending.list", Params: in()})
 		return err == nil && len(left) == 0, err
 	})
 }
@@ -244,7 +261,13 @@ func (f *fleet) round(ctx context.Context, port int) (m planningRound, err error
 // set changes the setting that the handlers of all hosts use, through a follower.
 func (f *fleet) set(ctx context.Context, leader, port int) error {
 	body := map[string]any{"newOrUpdatedSettings": []any{map[string]any{"key": "port", "value": port}}}
-	op := client.Op{Name: "settings.bulk", Level: "environment", Params: in("env", fleetEnv), Query: map[string][]string{"no_delete": {"true"}}, Body: body}
+	op := client.Op{
+		Name:   "settings.bulk",
+		Level:  "environment",
+		Params: in("env", fleetEnv),
+		Query:  map[string][]string{"no_delete": {"true"}},
+		Body:   body,
+	}
 	return f.clients[(leader+1)%len(f.clients)].Call(ctx, op, nil)
 }
 
@@ -308,10 +331,17 @@ func (f *fleet) startBackgroundLoad(ctx context.Context) *backgroundLoad {
 
 func (o *backgroundLoad) call(ctx context.Context, f *fleet, c *client.Client, w, n int) error {
 	if n%2 == 0 {
-		return c.Call(ctx, client.Op{Name: "hosts.show", Params: in("env", fleetEnv, "host", hostName(rand.IntN(f.hosts)))}, nil)
+		return c.Call(ctx,
+			client.Op{Name: "hosts.show", Params: in("env", fleetEnv, "host", hostName(rand.IntN(f.hosts)))}, nil)
 	}
 	body := map[string]any{"newOrUpdatedSettings": []any{map[string]any{"key": "k" + strconv.Itoa(w), "value": n}}}
-	return c.Call(ctx, client.Op{Name: "settings.bulk", Level: "environment", Params: in("env", "Other"), Query: map[string][]string{"no_delete": {"true"}}, Body: body}, nil)
+	return c.Call(ctx, client.Op{
+		Name:   "settings.bulk",
+		Level:  "environment",
+		Params: in("env", "Other"),
+		Query:  map[string][]string{"no_delete": {"true"}},
+		Body:   body,
+	}, nil)
 }
 
 // end stops the requests. It returns the p99 of their latency before and during the planning, in milliseconds.

@@ -20,7 +20,9 @@ const hostsAtOnce = 20
 // populate adds the hosts, each with the application and a machine, by editing a snapshot and restoring it.
 // Over the API, machines can only be created by agents, and 10,000 agents would distort the measurement.
 func (f *fleet) populate(ctx context.Context, admin *client.Client) error {
-	if err := fleetseed.EditSite(ctx, f.site, f.bin, func(store state.Updater) error { return fill(ctx, store, f.hosts) }); err != nil {
+	if err := fleetseed.EditSite(ctx, f.site, f.bin, func(store state.Updater) error {
+		return fill(ctx, store, f.hosts)
+	}); err != nil {
 		return err
 	}
 	return poll.Wait(ctx, "the hosts to exist", time.Minute, func(ctx context.Context) (bool, error) {
@@ -42,7 +44,8 @@ func fill(ctx context.Context, store state.Updater, hosts int) error {
 				return err
 			}
 			for i := first; i < min(first+hostsAtOnce, hosts); i++ {
-				if _, err := orchestrate.CreateHost(tx, org.ID, env.ID, model.Host{Name: hostName(i), Applications: []string{"web"}}); err != nil {
+				if _, err := orchestrate.CreateHost(tx, org.ID, env.ID,
+					model.Host{Name: hostName(i), Applications: []string{"web"}}); err != nil {
 					return err
 				}
 				if _, err := orchestrate.AdoptHost(tx, org.ID, env.ID, hostName(i)); err != nil {

@@ -98,7 +98,8 @@ func TestJSONLinesAndTable(t *testing.T) {
 	if err := Print(&out, "bare", rows); err != nil {
 		t.Fatal(err)
 	}
-	if s := out.String(); !strings.Contains(s, "DOES NOT HOLD: rate (bar >= 0.8)") || strings.Contains(s, "HOLD: round") || !strings.Contains(s, "none") {
+	if s := out.String(); !strings.Contains(s, "DOES NOT HOLD: rate (bar >= 0.8)") ||
+		strings.Contains(s, "HOLD: round") || !strings.Contains(s, "none") {
 		t.Errorf("%s", s)
 	}
 	if err := Write(filepath.Join(path, "below-a-file"), rows); err == nil {

@@ -18,9 +18,14 @@ const (
 // restSection compares the REST API with etcd. Both are three processes with default settings, measured with
 // the same load generator.
 func restSection() section {
-	return section{name: "rest", baseline: "etcd 3.4", run: runREST, rows: []expectedRow{
-		{rowPut64, AtLeast(0.9)}, {rowPut256, AtLeast(0.9)}, {rowGet, AtLeast(1)},
-	}}
+	return section{
+		name:     "rest",
+		baseline: "etcd 3.4",
+		run:      runREST,
+		rows: []expectedRow{
+			{rowPut64, AtLeast(0.9)}, {rowPut256, AtLeast(0.9)}, {rowGet, AtLeast(1)},
+		},
+	}
 }
 
 // pair is both systems and the load generator.
@@ -79,7 +84,8 @@ func runREST(ctx context.Context, r *run) (err error) {
 			if err != nil {
 				return err
 			}
-			r.log("%s, round %d: %.0f, etcd %.0f; processor time per operation %.0f us, etcd %.0f us", c.row, round, o.Rate, b.Rate, o.CPU, b.CPU)
+			r.log("%s, round %d: %.0f, etcd %.0f; processor time per operation %.0f us, etcd %.0f us",
+				c.row, round, o.Rate, b.Rate, o.CPU, b.CPU)
 			if round > 0 { // the first round warms up
 				musterLoads = append(musterLoads, o)
 				etcdLoads = append(etcdLoads, b)

@@ -18,8 +18,12 @@ type benchRow struct{ model.SettingRow }
 
 func newRow(client int, value string) *benchRow {
 	host := fmt.Sprintf("client-%05d", client)
-	return &benchRow{model.SettingRow{ID: host, Owner: model.Owner{Level: model.LevelHost, OrgID: fmt.Sprintf("organization-%02d", client%17), ID: host},
-		Name: "value", Value: json.RawMessage(`"` + value + `"`)}}
+	return &benchRow{model.SettingRow{
+		ID:    host,
+		Owner: model.Owner{Level: model.LevelHost, OrgID: fmt.Sprintf("organization-%02d", client%17), ID: host},
+		Name:  "value",
+		Value: json.RawMessage(`"` + value + `"`),
+	}}
 }
 
 // Table implements state.Row.

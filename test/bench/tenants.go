@@ -27,9 +27,15 @@ const (
 // filesSection uploads files that cannot be compressed.
 func filesSection() section {
 	rows := []expectedRow{{rowFilesHeap, AtMost(256)}, {rowFilesMemory, AtMost(256)}}
-	return section{name: "files", onRequest: true, baseline: "-", rows: rows, run: func(ctx context.Context, r *run) error {
-		return r.withLone(ctx, func(l lone) error { return r.uploadFiles(ctx, l) })
-	}}
+	return section{
+		name:      "files",
+		onRequest: true,
+		baseline:  "-",
+		rows:      rows,
+		run: func(ctx context.Context, r *run) error {
+			return r.withLone(ctx, func(l lone) error { return r.uploadFiles(ctx, l) })
+		},
+	}
 }
 
 func (r *run) uploadFiles(ctx context.Context, l lone) error {
@@ -37,7 +43,8 @@ func (r *run) uploadFiles(ctx context.Context, l lone) error {
 	for i := range pick(r, 256, 2) {
 		app.Files = append(app.Files, model.File{Name: strconv.Itoa(i), Path: "/srv/" + strconv.Itoa(i)})
 	}
-	if err := l.admin.Call(ctx, client.Op{Name: "organizations.create", Body: map[string]string{"name": fleetOrg}}, nil); err != nil {
+	if err := l.admin.Call(ctx, client.Op{Name: "organizations.create", Body: map[string]string{"name": fleetOrg}},
+		nil); err != nil {
 		return err
 	}
 	if _, err := l.admin.CreateApplication(ctx, fleetOrg, app); err != nil {
@@ -69,10 +76,21 @@ func (r *run) uploadFiles(ctx context.Context, l lone) error {
 
 // organizationsSection measures a node with 2,000 small organizations that one user has created.
 func organizationsSection() section {
-	rows := []expectedRow{{rowOrganizations, AtMost(200)}, {rowAccount, AtMost(200)}, {rowIdleOrganizations, None()}, {rowOrganizationHeap, None()}}
-	return section{name: "organizations", onRequest: true, baseline: "empty", rows: rows, run: func(ctx context.Context, r *run) error {
-		return r.withLone(ctx, func(l lone) error { return r.measureOrganizations(ctx, l) })
-	}}
+	rows := []expectedRow{
+		{rowOrganizations, AtMost(200)},
+		{rowAccount, AtMost(200)},
+		{rowIdleOrganizations, None()},
+		{rowOrganizationHeap, None()},
+	}
+	return section{
+		name:      "organizations",
+		onRequest: true,
+		baseline:  "empty",
+		rows:      rows,
+		run: func(ctx context.Context, r *run) error {
+			return r.withLone(ctx, func(l lone) error { return r.measureOrganizations(ctx, l) })
+		},
+	}
 }
 
 func (r *run) measureOrganizations(ctx context.Context, l lone) error {
@@ -82,7 +100,9 @@ func (r *run) measureOrganizations(ctx context.Context, l lone) error {
 	for i := range idle {
 		var err, failed error
 		if i == 1 {
-			err = fleetseed.EditSite(ctx, l.Site, r.bin, func(store state.Updater) error { return fleetseed.Organizations(ctx, store, count) })
+			err = fleetseed.EditSite(ctx, l.Site, r.bin, func(store state.Updater) error {
+				return fleetseed.Organizations(ctx, store, count)
+			})
 			pause(ctx, pick(r, 100*time.Second, 0)) // meanwhile the seeded agents go offline, and the contents are swept
 		}
 		if err = errors.Join(err, l.settle(ctx)); err != nil {
@@ -96,8 +116,14 @@ func (r *run) measureOrganizations(ctx context.Context, l lone) error {
 	r.add(Compare(rowIdleOrganizations, []float64{1000 * idle[1]}, []float64{1000 * idle[0]}, None()))
 	r.add(Against(rowOrganizationHeap, (heap[1]-heap[0])/1000/float64(count), None()))
 	requests := map[string]func() (int, error){
-		rowOrganizations: func() (int, error) { all, err := l.admin.ListOrganizations(ctx); return len(all), err },
-		rowAccount:       func() (int, error) { me, err := l.admin.GetAccount(ctx); return len(me.Rights), err },
+		rowOrganizations: func() (int, error) {
+			all, err := l.admin.ListOrganizations(ctx)
+			return len(all), err
+		},
+		rowAccount: func() (int, error) {
+			me, err := l.admin.GetAccount(ctx)
+			return len(me.Rights), err
+		},
 	}
 	for row, request := range requests {
 		var samples []float64

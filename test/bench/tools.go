@@ -32,13 +32,19 @@ func commandTool(r *run, name string, count int, describe describer) (*tool, err
 		return nil, err
 	}
 	argv, err := describe(dir, files)
-	return &tool{name: name, files: files, every: 1, times: map[int][]float64{}, apply: func(ctx context.Context) error {
-		cmd := exec.CommandContext(ctx, argv[0], argv[1:]...)
-		if out, err := cmd.CombinedOutput(); err != nil && cmd.ProcessState.ExitCode() != 2 { // 2: it changed something
-			return fmt.Errorf("%w\n%s", err, out)
-		}
-		return nil
-	}}, err
+	return &tool{
+		name:  name,
+		files: files,
+		every: 1,
+		times: map[int][]float64{},
+		apply: func(ctx context.Context) error {
+			cmd := exec.CommandContext(ctx, argv[0], argv[1:]...)
+			if out, err := cmd.CombinedOutput(); err != nil && cmd.ProcessState.ExitCode() != 2 { // 2: it changed something
+				return fmt.Errorf("%w\n%s", err, out)
+			}
+			return nil
+		},
+	}, err
 }
 
 // writeSources writes the contents of files to the directory "files" in dir.
@@ -50,14 +56,16 @@ func writeSources(dir string, files fileSet) (fileSet, error) {
 func (r *run) describeForAgent(dir string, files fileSet) ([]string, error) {
 	_, err := writeSources(dir, files)
 	return []string{filepath.Join(r.bin, "muster-agent"), "apply", dir, "--state", filepath.Join(dir, "state")},
-		errors.Join(err, os.WriteFile(filepath.Join(dir, "definition.json"), model.ToJSON(files.application("many", 0, files.count)), 0o600))
+		errors.Join(err,
+			os.WriteFile(filepath.Join(dir, "definition.json"), model.ToJSON(files.application("many", 0, files.count)), 0o600))
 }
 
 func describeForPuppet(dir string, files fileSet) ([]string, error) {
 	sources, err := writeSources(dir, files)
 	var text []byte
 	for i := range files.count {
-		text = fmt.Appendf(text, "file { '%s': ensure => file, content => file('%s'), owner => '%s', group => '%s', mode => '0644', backup => false }\n",
+		text = fmt.Appendf(text, "file { '%s': ensure => file, content => file('%s'), owner => '%s', group => '%s', "+
+			"mode => '0644', backup => false }\n",
 			files.path(i), sources.path(i), files.owner, files.group)
 	}
 	manifest := filepath.Join(dir, "site.pp")
@@ -85,5 +93,6 @@ bundle agent main { files:
 	// A policy in its default place is validated once, others before each run.
 	return []string{"env", "CFENGINE_TEST_OVERRIDE_WORKDIR=" + dir, "cf-agent", "--no-lock"}, errors.Join(err,
 		os.Mkdir(filepath.Join(dir, "bin"), 0o700), os.Symlink(validator, filepath.Join(dir, "bin", "cf-promises")),
-		os.Mkdir(filepath.Join(dir, "inputs"), 0o700), os.WriteFile(filepath.Join(dir, "inputs", "promises.cf"), append(text, "}\n"...), 0o600))
+		os.Mkdir(filepath.Join(dir, "inputs"), 0o700),
+		os.WriteFile(filepath.Join(dir, "inputs", "promises.cf"), append(text, "}\n"...), 0o600))
 }

@@ -86,7 +86,8 @@ func TestDemo(t *testing.T) {
 	if err := run(t.Context(), bin, dir, false, &out); err != nil {
 		t.Fatalf("%v\n%s", err, &out)
 	}
-	if !strings.Contains(out.String(), "8 steps, each checked in the API and on disk, in ") || strings.Count(out.String(), " ... ") != 8 {
+	if !strings.Contains(out.String(), "8 steps, each checked in the API and on disk, in ") ||
+		strings.Count(out.String(), " ... ") != 8 {
 		t.Errorf("the summary is missing:\n%s", &out)
 	}
 	if !strings.Contains(out.String(), "\n    -- bob\n    +- eve\n") || !strings.HasSuffix(out.String(), nextSteps) {
@@ -103,7 +104,8 @@ func TestDemoExitsWithStatus1WhenAgentFails(t *testing.T) {
 	if err := os.Symlink(filepath.Join(bin, "muster"), filepath.Join(broken, "muster")); err != nil {
 		t.Fatal(err)
 	}
-	if err := os.WriteFile(filepath.Join(broken, "muster-agent"), []byte("#!/bin/sh\necho no agent today >&2\nexit 3\n"), 0o755); err != nil { //nolint:gosec // a program
+	if err := os.WriteFile(filepath.Join(broken, "muster-agent"), []byte("#!/bin/sh\necho no agent today >&2\nexit 3\n"),
+		0o755); err != nil { //nolint:gosec // a program
 		t.Fatal(err)
 	}
 	dir := t.TempDir()

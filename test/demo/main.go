@@ -95,7 +95,8 @@ type step struct {
 
 // runSteps runs the steps in order, and prints a line for each and a summary.
 func (d *demo) runSteps(ctx context.Context, steps []step) error {
-	ctx, cancel := context.WithTimeoutCause(ctx, runTimeout, fmt.Errorf("the demonstration took longer than %s", runTimeout))
+	ctx, cancel := context.WithTimeoutCause(ctx, runTimeout,
+		fmt.Errorf("the demonstration took longer than %s", runTimeout))
 	defer cancel()
 	start := time.Now()
 	for i, s := range steps {
@@ -109,9 +110,11 @@ func (d *demo) runSteps(ctx context.Context, steps []step) error {
 			}
 			return fmt.Errorf("step %d, %s: %w", i+1, s.title, err)
 		}
-		fmt.Fprintf(d.out, "%.1f s\n    %s\n", time.Since(at).Seconds(), strings.ReplaceAll(strings.TrimSpace(checked), "\n", "\n    "))
+		fmt.Fprintf(d.out, "%.1f s\n    %s\n",
+			time.Since(at).Seconds(), strings.ReplaceAll(strings.TrimSpace(checked), "\n", "\n    "))
 	}
-	fmt.Fprintf(d.out, "\n%d steps, each checked in the API and on disk, in %.1f s\n", len(steps), time.Since(start).Seconds())
+	fmt.Fprintf(d.out, "\n%d steps, each checked in the API and on disk, in %.1f s\n",
+		len(steps), time.Since(start).Seconds())
 	return nil
 }
 
@@ -146,8 +149,10 @@ func (d *demo) restartNodes(ctx context.Context) error {
 
 // login returns the environment variables with which the command line reaches the first node.
 func (d *demo) login() []string {
-	return []string{"MUSTER_API=" + d.site.Nodes[0].API(), "MUSTER_USER=admin", "MUSTER_PASSWORD_FILE=" + d.site.AdminPasswordFile(),
-		"MUSTER_ORGANIZATION=" + d.site.Org, "MUSTER_ENVIRONMENT=" + d.site.Env}
+	return []string{
+		"MUSTER_API=" + d.site.Nodes[0].API(), "MUSTER_USER=admin", "MUSTER_PASSWORD_FILE=" + d.site.AdminPasswordFile(),
+		"MUSTER_ORGANIZATION=" + d.site.Org, "MUSTER_ENVIRONMENT=" + d.site.Env,
+	}
 }
 
 // printAccess prints how to use and how to stop what is still running.

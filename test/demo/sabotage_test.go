@@ -93,7 +93,8 @@ func TestDemoFailsWhenStepIsSabotaged(t *testing.T) {
 					t.Errorf("the error is %q, expected %q in it", err, w)
 				}
 			}
-			if !strings.Contains(out.String(), "FAILED") || strings.Contains(out.String(), "each checked in the API and on disk, in") {
+			if !strings.Contains(out.String(), "FAILED") ||
+				strings.Contains(out.String(), "each checked in the API and on disk, in") {
 				t.Errorf("it printed\n%s", &out)
 			}
 			waitForExit(t, d.dir)

@@ -77,7 +77,8 @@ func (d *demo) startNodes(ctx context.Context) (string, error) {
 	if err != nil {
 		return "", err
 	}
-	return fmt.Sprintf("three voters, %s leads in term %d; the cluster survives the loss of any one", st.Leader, st.Term), nil
+	return fmt.Sprintf("three voters, %s leads in term %d; the cluster survives the loss of any one",
+		st.Leader, st.Term), nil
 }
 
 // client returns a client of the node with the index i modulo the number of nodes.
@@ -93,7 +94,10 @@ func (d *demo) call(ctx context.Context, node int, op client.Op, out any) error 
 
 func (d *demo) applySite(ctx context.Context) (string, error) {
 	shown := "written through one node, and read back on another\n"
-	for _, f := range [][2]string{{"site/muster.yaml", fmt.Sprintf(siteFile, d.site.Org, d.site.Env)}, {"site/applications/motd.yaml", applicationFile}} {
+	for _, f := range [][2]string{
+		{"site/muster.yaml", fmt.Sprintf(siteFile, d.site.Org, d.site.Env)},
+		{"site/applications/motd.yaml", applicationFile},
+	} {
 		file := filepath.Join(d.dir, f[0])
 		if err := errors.Join(os.MkdirAll(filepath.Dir(file), 0o700), os.WriteFile(file, []byte(f[1]), 0o600)); err != nil {
 			return "", err
@@ -249,12 +253,16 @@ func (d *demo) errorsOf(ctx context.Context, node int, a *site.Agent) ([]model.C
 	if err != nil {
 		return nil, err
 	}
-	return client.List[model.ComplianceError](ctx, c, client.Op{Name: "host.compliance.list", Params: d.site.Params("host", a.Host)})
+	return client.List[model.ComplianceError](ctx, c, client.Op{
+		Name:   "host.compliance.list",
+		Params: d.site.Params("host", a.Host),
+	})
 }
 
 func (d *demo) drift(ctx context.Context) (string, error) {
 	a := d.agents[0]
-	if err := os.WriteFile(filepath.Join(a.Root, motdPath), []byte(strings.Replace(wantMotd(a, "Have a good day."), "bob", "eve", 1)), 0o600); err != nil {
+	if err := os.WriteFile(filepath.Join(a.Root, motdPath),
+		[]byte(strings.Replace(wantMotd(a, "Have a good day."), "bob", "eve", 1)), 0o600); err != nil {
 		return "", err
 	}
 	at := time.Now()
@@ -313,7 +321,8 @@ func (d *demo) repair(ctx context.Context) (string, error) {
 	if err != nil {
 		return "", err
 	}
-	if err := errors.Join(onDisk(a, motdPath, wantMotd(a, "Have a good day.")), d.waitState(ctx, a, model.HostReady)); err != nil {
+	if err := errors.Join(onDisk(a, motdPath, wantMotd(a, "Have a good day.")),
+		d.waitState(ctx, a, model.HostReady)); err != nil {
 		return "", err
 	}
 	return "the file is as described again, and the drift is gone\n" + shown, nil
@@ -325,7 +334,8 @@ func (d *demo) handler(ctx context.Context) (string, error) {
 		return "", err
 	}
 	for _, a := range d.agents {
-		if err := errors.Join(onDisk(a, motdPath, wantMotd(a, greeting)), onDisk(a, notePath, "greeting is now: "+greeting+"\n")); err != nil {
+		if err := errors.Join(onDisk(a, motdPath, wantMotd(a, greeting)),
+			onDisk(a, notePath, "greeting is now: "+greeting+"\n")); err != nil {
 			return "", err
 		}
 	}
@@ -338,7 +348,12 @@ func (d *demo) setGreeting(ctx context.Context, node int, op, greeting string) e
 	if err != nil {
 		return err
 	}
-	set := client.Op{Name: op, Level: "environment", Params: d.site.Params("key", "greeting"), Body: map[string]string{"key": "greeting", "value": greeting}}
+	set := client.Op{
+		Name:   op,
+		Level:  "environment",
+		Params: d.site.Params("key", "greeting"),
+		Body:   map[string]string{"key": "greeting", "value": greeting},
+	}
 	err = poll.Wait(ctx, "the setting to be accepted", d.waitTimeout, func(ctx context.Context) (bool, error) {
 		err := d.call(ctx, node, set, nil)
 		return err == nil, err

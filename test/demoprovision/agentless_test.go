@@ -14,7 +14,9 @@ import (
 func (r *rig) wantReadyWithoutAgent() {
 	r.t.Helper()
 	r.until("muster host show web1 -o wide | grep -E 'READY|ERROR'")
-	r.t.Log(r.sh("muster host timeline web1; muster machine console web1 2>&1 | tail -n 30 || :; muster host show web1 -o wide", "reports: done", "READY", "no-agent"))
+	r.t.Log(r.sh(
+		"muster host timeline web1; muster machine console web1 2>&1 | tail -n 30 || :; muster host show web1 -o wide",
+		"reports: done", "READY", "no-agent"))
 	r.until(idle)
 	r.sh(`echo '{"name": "web"}' | muster application create -f -; ! muster host install web1 web`, "it has no agent")
 	r.sh("muster machine off web1 --wait; muster host show web1", "its machine is STOPPED")
@@ -74,11 +76,15 @@ func TestLXDContainerWithoutAgentIsReadyAfterDone(t *testing.T) {
 	}
 	l := newLXD(t)
 	r := newRigOn(t, l.h, 1, "--driver-dir", filepath.Dir(l.driver))
-	r.must(hypervisor.Image{Packages: checkers(), Files: map[string]string{
-		"/etc/cloud/cloud.cfg.d/99.cfg": "network: {config: disabled}",
-	}}.Write(t.Context(), l.dir+"/debian.img"))
+	r.must(hypervisor.Image{
+		Packages: checkers(),
+		Files: map[string]string{
+			"/etc/cloud/cloud.cfg.d/99.cfg": "network: {config: disabled}",
+		},
+	}.Write(t.Context(), l.dir+"/debian.img"))
 	l.addImage("debian", "mkdir rootfs; mount -o loop debian.img rootfs")
-	r.sh(r.documented("drivers.md", "platform create") + "muster setting set provision.agent none --host web1; muster machine provision web1")
+	r.sh(r.documented("drivers.md", "platform create") +
+		"muster setting set provision.agent none --host web1; muster machine provision web1")
 	r.wantReadyWithoutAgent()
 }
 
@@ -103,7 +109,8 @@ func TestScriptForWindowsReportsFailedAndDoneInPowerShell(t *testing.T) {
 		muster machine provision win1`)
 	r.until("muster machine show win1", "first boot is to report done")
 	r.sh(run + " || :")
-	r.sh("muster host timeline win1; muster host show win1; muster machine console win1", "reports: started", "the first boot has failed", "Get-LocalUser")
+	r.sh("muster host timeline win1; muster host show win1; muster machine console win1", "reports: started",
+		"the first boot has failed", "Get-LocalUser")
 	r.sh("muster setting delete administrator_password --distribution win; muster machine provision win1\n" + run)
 	r.until("muster host show win1 -o wide", "READY", "no-agent")
 }

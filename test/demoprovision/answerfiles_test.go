@@ -12,8 +12,8 @@ import (
 	"github.com/muster-hq/muster/test/site"
 )
 
-// answerFile says how to try an answer file without its installer. check judges the file /answers, and commands prints the shell
-// commands that the installer would run.
+// answerFile says how to try an answer file without its installer. check judges the file /answers, and commands prints
+// the shell commands that the installer would run.
 type answerFile struct{ flavor, name, check, commands string }
 
 func answerFiles() []answerFile {
@@ -22,17 +22,20 @@ func answerFiles() []answerFile {
 		return `python3 -c 'import shlex, yaml; d = yaml.safe_load(open("/answers")); print(` + expression + `)'`
 	}
 	return []answerFile{
-		{"debian", "preseed.cfg", `[ -z "$(debconf-set-selections -c /answers 2>&1)" ]; grep -x 'd-i mirror/suite string stable' /answers`,
+		{"debian", "preseed.cfg",
+			`[ -z "$(debconf-set-selections -c /answers 2>&1)" ]; grep -x 'd-i mirror/suite string stable' /answers`,
 			`sed -z 's/\\\n//g' /answers | sed -n 's/^d-i preseed.[a-z]*_command string//p'`},
 		{"centos", "kickstart", `[ $(grep -c '^%' /answers) = $((2 * $(grep -c '^%end' /answers))) ]`,
 			`section() { sed -n "/^%$1/,/^%end/{/^%/!p}" /answers; }; section post >/post; section onerror >/onerror
 			section pre; echo 'sh /post >/root/install-agent.log 2>&1 || sh /onerror'`},
 		{"opensuse", "autoinst.xml", "xmllint --noout /answers",
 			`for n in 1 2; do xmllint --xpath "string((//*[local-name()='source'])[$n])" /answers; done`},
-		{"ubuntu", "user-data", yaml(`"#cloud-config\n" + yaml.dump(d["autoinstall"]["user-data"])`) + " >/inner; " + schema + "/inner; " + schema + "/answers",
+		{"ubuntu", "user-data", yaml(`"#cloud-config\n" + yaml.dump(d["autoinstall"]["user-data"])`) + " >/inner; " +
+			schema + "/inner; " + schema + "/answers",
 			yaml(`" && ".join((a := d["autoinstall"])["early-commands"] + a["late-commands"]), "||", *a["error-commands"]`)},
 		{"cloud-init", "user-data", schema + "/answers",
-			`echo cloud-init --file /answers single --name write_files --frequency always; ` + yaml(`shlex.join(d["runcmd"][0])`)},
+			`echo cloud-init --file /answers single --name write_files --frequency always; ` +
+				yaml(`shlex.join(d["runcmd"][0])`)},
 	}
 }
 
@@ -49,8 +52,8 @@ func (r *rig) inContainer(script string) string {
 	return out
 }
 
-// The commands of each answer file run in a Debian container, which also has the checkers: installing cloud-init beside the tests
-// would reconfigure that machine at its next boot.
+// The commands of each answer file run in a Debian container, which also has the checkers: installing cloud-init beside
+// the tests would reconfigure that machine at its next boot.
 func TestAnswerFilesAreValidInstallTheAgentAndReport(t *testing.T) {
 	t.Parallel()
 	r := newRig(t, 1)
@@ -71,7 +74,8 @@ func TestAnswerFilesAreValidInstallTheAgentAndReport(t *testing.T) {
 		muster host create box --platform lab --distribution box
 		muster machine provision box`)
 	r.until("virsh -c lxc:///system net-dhcp-leases default", "192.168.122.")
-	r.inContainer("chmod +x /usr/local/bin/*; ln -s / /target; ln -s / /mnt/sysroot; /lib/systemd/systemd-networkd-wait-online")
+	r.inContainer(
+		"chmod +x /usr/local/bin/*; ln -s / /target; ln -s / /mnt/sysroot; /lib/systemd/systemd-networkd-wait-online")
 	for _, f := range answerFiles() {
 		t.Run(f.flavor, func(t *testing.T) { (&rig{r.lab, t}).install(f) })
 	}
@@ -82,7 +86,8 @@ func (r *rig) install(f answerFile) {
 	host := f.flavor
 	download := func() {
 		text := r.sh(fmt.Sprintf(`curl -fsS "$(muster host distribution link %s %s | grep -o "http[^ ]*")"`, host, f.name))
-		r.inContainer("echo " + base64.StdEncoding.EncodeToString([]byte(text)) + " | base64 -d >/answers\n" + f.check + "\n{ " + f.commands + "; } >/commands")
+		r.inContainer("echo " + base64.StdEncoding.EncodeToString([]byte(text)) + " | base64 -d >/answers\n" +
+			f.check + "\n{ " + f.commands + "; } >/commands")
 	}
 	r.sh(strings.ReplaceAll(`muster distribution create NAME --flavor NAME
 		muster host create NAME --platform byhand --distribution NAME

@@ -64,10 +64,13 @@ func (r *rig) desktopName() string {
 	password, err := os.ReadFile(r.site.AdminPasswordFile())
 	r.must(err)
 	address := url.URL{
-		Scheme: "ws", User: url.UserPassword("admin", strings.TrimSpace(string(password))), Host: r.node.HTTP,
-		Path: "/api/organizations/acme/environments/Dev/hosts/web1/machine/vnc/ws",
+		Scheme: "ws",
+		User:   url.UserPassword("admin", strings.TrimSpace(string(password))),
+		Host:   r.node.HTTP,
+		Path:   "/api/organizations/acme/environments/Dev/hosts/web1/machine/vnc/ws",
 	}
-	socket, _, err := websocket.Dial(ctx, address.String(), &websocket.DialOptions{HTTPClient: &http.Client{Transport: &http.Transport{DialContext: r.Dial}}})
+	socket, _, err := websocket.Dial(ctx, address.String(),
+		&websocket.DialOptions{HTTPClient: &http.Client{Transport: &http.Transport{DialContext: r.Dial}}})
 	r.must(err)
 	conn := websocket.NetConn(ctx, socket, websocket.MessageBinary)
 	defer conn.Close()

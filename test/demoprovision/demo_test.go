@@ -150,7 +150,8 @@ func TestPlatformExportedIn2012CreatesAMachineUnchanged(t *testing.T) {
 		muster host create web1 --platform Local --distribution co6-Local
 		muster machine provision web1`)
 	r.until("muster host timeline web1; virsh -c qemu:///system suspend web1", "suspended", "installs comodit-agent")
-	r.sh("virsh -c qemu:///system dumpxml web1 | tee domain.xml", "cirrus", "<kernel>"+hypervisor.PoolPath+"/vmlinuz<", "<on_reboot>destroy")
+	r.sh("virsh -c qemu:///system dumpxml web1 | tee domain.xml", "cirrus",
+		"<kernel>"+hypervisor.PoolPath+"/vmlinuz<", "<on_reboot>destroy")
 	r.sh(`curl -fsS "$(sed -n 's/.*text ks=\([^ <]*\).*/\1/p' domain.xml)"`, "%packages", "username = unused")
 	r.sh("muster host timeline web1", "downloaded co6.ks")
 

@@ -44,7 +44,9 @@ func newEC2Rig(t *testing.T, nodes int) ec2Rig {
 // documented returns the block of commands of a page that contains a text.
 func (r *rig) documented(page, text string) string {
 	all := pages.Written(r.t, repository)
-	return all[slices.IndexFunc(all, func(b pages.Block) bool { return path.Base(b.Page) == page && strings.Contains(b.Text, text) })].Text
+	return all[slices.IndexFunc(all, func(b pages.Block) bool {
+		return path.Base(b.Page) == page && strings.Contains(b.Text, text)
+	})].Text
 }
 
 // addHost creates the documented platform and distribution, and the host web1.
@@ -68,7 +70,8 @@ func (r ec2Rig) only() string {
 }
 
 func (r ec2Rig) userData(id string) []byte {
-	data, err := base64.StdEncoding.DecodeString(moto.Texts(r.cloud.Call("DescribeInstanceAttribute", "InstanceId", id, "Attribute", "userData"), "value")[0])
+	data, err := base64.StdEncoding.DecodeString(
+		moto.Texts(r.cloud.Call("DescribeInstanceAttribute", "InstanceId", id, "Attribute", "userData"), "value")[0])
 	r.must(err)
 	return data
 }
@@ -76,7 +79,12 @@ func (r ec2Rig) userData(id string) []byte {
 // enroll starts an agent with the token in the user data of web1's instance.
 func (r ec2Rig) enroll() {
 	r.write("token", string(regexp.MustCompile(`muster-enroll-[^"\s]+`).Find(r.userData(r.only()))))
-	_, err := r.site.StartAgent(site.AgentConfig{Host: "web1", TokenFile: r.dir + "/token", Root: r.dir + "/root", Prefix: r.Prefix()})
+	_, err := r.site.StartAgent(site.AgentConfig{
+		Host:      "web1",
+		TokenFile: r.dir + "/token",
+		Root:      r.dir + "/root",
+		Prefix:    r.Prefix(),
+	})
 	r.must(err)
 	r.until("muster host show web1 -o wide", "READY")
 }
@@ -85,7 +93,8 @@ func (r ec2Rig) wantNothingLeft(terminated int) {
 	r.t.Helper()
 	r.until(idle)
 	all := moto.Texts(r.cloud.Call("DescribeInstances"), "instanceId")
-	if volumes := moto.Texts(r.cloud.Call("DescribeVolumes"), "volumeId"); len(all) != terminated || !slices.Equal(all, r.cloud.Instances("terminated")) || volumes != nil {
+	if volumes := moto.Texts(r.cloud.Call("DescribeVolumes"), "volumeId"); len(all) != terminated ||
+		!slices.Equal(all, r.cloud.Instances("terminated")) || volumes != nil {
 		r.t.Errorf("instances: %v, of which %v are terminated; volumes: %v", all, r.cloud.Instances("terminated"), volumes)
 	}
 }
@@ -104,25 +113,34 @@ func (m *metadata) ServeHTTP(w http.ResponseWriter, req *http.Request) {
 	}
 }
 
-// writeBox writes the disk box.img, whose cloud-init reads the metadata that is returned. source is as Image.Repository.
+// writeBox writes the disk box.img, whose cloud-init reads the metadata that is returned. source is as
+// Image.Repository.
 func (r ec2Rig) writeBox(source string) *metadata {
 	m := &metadata{}
 	listener, err := r.Listen()
 	r.must(err)
 	r.t.Cleanup(func() { _ = listener.Close() })
 	go func() { _ = http.Serve(listener, m) }()
-	r.must(hypervisor.Image{Repository: source, Packages: checkers(), Files: map[string]string{
-		"/etc/cloud/ds-identify.cfg": "policy: enabled",
-		"/etc/cloud/cloud.cfg.d/99.cfg": "datasource_list: [Ec2]\nnetwork: {config: disabled}\nssh_genkeytypes: []\n" +
-			"datasource: {Ec2: {strict_id: false, metadata_urls: ['http://" + listener.Addr().String() + "']}}",
-	}}.Write(r.t.Context(), r.Pool+"/box.img"))
+	r.must(hypervisor.Image{
+		Repository: source,
+		Packages:   checkers(),
+		Files: map[string]string{
+			"/etc/cloud/ds-identify.cfg": "policy: enabled",
+			"/etc/cloud/cloud.cfg.d/99.cfg": "datasource_list: [Ec2]\nnetwork: {config: disabled}\nssh_genkeytypes: []\n" +
+				"datasource: {Ec2: {strict_id: false, metadata_urls: ['http://" + listener.Addr().String() + "']}}",
+		},
+	}.Write(r.t.Context(), r.Pool+"/box.img"))
 	return m
 }
 
 // boot starts the container "box" on the disk box.img as the only instance.
 func (r ec2Rig) boot(m *metadata) {
 	id := r.only()
-	m.Store(&map[string]string{"meta-data": "instance-id", "meta-data/instance-id": id, "user-data": string(r.userData(id))})
+	m.Store(&map[string]string{
+		"meta-data":             "instance-id",
+		"meta-data/instance-id": id,
+		"user-data":             string(r.userData(id)),
+	})
 	r.write("box.xml", `<domain type='lxc'><name>box</name><memory unit='MiB'>512</memory><os><type>exe</type><init>/sbin/init</init></os><devices>
 		<filesystem type='file'><driver type='loop' format='raw'/><source file='`+hypervisor.PoolPath+`/box.img'/><target dir='/'/></filesystem>
 		<interface type='network'><source network='default'/></interface><console type='pty'/></devices></domain>`)
@@ -134,7 +152,8 @@ func TestEC2GuestBecomesReadyAfterALostResponseAndSoDoesItsCopy(t *testing.T) {
 	r := newEC2Rig(t, 1)
 	m := r.writeBox(repository)
 	r.addHost()
-	r.sh(`muster setting set ec2.endpoint http://192.0.2.1 --host web1; muster machine provision web1 2>&1 || :`, "only the platform")
+	r.sh(`muster setting set ec2.endpoint http://192.0.2.1 --host web1; muster machine provision web1 2>&1 || :`,
+		"only the platform")
 	r.sh(`muster setting delete ec2.endpoint --host web1; muster setting set ec2.zone eu-west-1x --host web1; muster machine provision web1 2>&1 || :`, "has no zone")
 
 	launches := 0
@@ -229,7 +248,8 @@ func TestEC2KeepsOneMachineWhenTheLeaderIsKilledInEachStep(t *testing.T) {
 	before := func(action string) moto.Request { return moto.Request{Action: action} }
 	after := func(action string) moto.Request { return moto.Request{Action: action, Done: true} }
 	r.addHost()
-	r.killLeaders("muster machine provision web1", before("DryRun"), before("RunInstances"), after("RunInstances"), after("GetConsoleOutput"))
+	r.killLeaders("muster machine provision web1", before("DryRun"), before("RunInstances"),
+		after("RunInstances"), after("GetConsoleOutput"))
 	r.until("muster machine show web1 -o json", "is to enroll")
 	r.enroll()
 	r.killLeaders("muster machine stop web1", after("StopInstances"))
@@ -260,7 +280,8 @@ func TestPublishedClientDoesTheWholeCycleOnEC2(t *testing.T) {
 	const host = " acme Dev web1"
 	r.sh(addPlatform("wrong")+" || :", "Could not create", "ec2.secretKey")
 	r.sh(addPlatform(r.cloud.Keys.SecretAccessKey), "first-boot.fmt")
-	r.sh(`./comodit distributions add acme -j '{"name": "debian", "settings": [{"key": "image", "value": "` + moto.Image + `"}]}'
+	r.sh(`./comodit distributions add acme -j '{"name": "debian", "settings": [{"key": "image", "value": "` +
+		moto.Image + `"}]}'
 		./comodit hosts add acme Dev -j '{"name": "web1", "platform": "aws", "distribution": "debian",
 			"settings": [{"key": "ec2.zone", "value": "eu-west-1a"}, {"key": "ec2.instanceType", "value": "t3.small"}]}'`)
 	r.sh("./comodit hosts provision"+host+"; ./comodit hosts show"+host, "PROVISIONING")
@@ -268,7 +289,11 @@ func TestPublishedClientDoesTheWholeCycleOnEC2(t *testing.T) {
 	r.sh("./comodit hosts show"+host, "READY")
 	r.until("./comodit hosts instance properties"+host, "publicDnsName", "publicIp", "ip.eth0", "eu-west-1a")
 	r.sh("./comodit hosts instance pause"+host+" || :", "does not have the action pause")
-	for _, c := range []struct{ verb, state string }{{"shutdown", "stopped"}, {"start", "running"}, {"poweroff", "stopped"}} {
+	for _, c := range []struct{ verb, state string }{
+		{"shutdown", "stopped"},
+		{"start", "running"},
+		{"poweroff", "stopped"},
+	} {
 		if out := r.sh("./comodit hosts instance " + c.verb + host); out != "" {
 			t.Fatalf("%s: %s", c.verb, out)
 		}

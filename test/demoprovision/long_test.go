@@ -46,11 +46,13 @@ func TestDocumentedCommandsLeadToAReadyHost(t *testing.T) {
 	r.until("curl -f http://127.0.0.1:8000/readyz; ls muster-data/admin-password")
 	r.sh("mkdir .ssh; echo ssh-ed25519 AAAA me >.ssh/id.pub")
 	commands := strings.Replace(strings.Join(blocks[2:5], "\n"), " --test", " --test --setting libvirt.type=qemu", 1)
-	t.Log(r.sh("unset ${!MUSTER_*}\n"+commands+"\nmuster host show web1 -o wide; muster machine fetch web1 /root/.ssh/authorized_keys", "reports: started", "READY", "AAAA me"))
+	t.Log(r.sh("unset ${!MUSTER_*}\n"+commands+
+		"\nmuster host show web1 -o wide; muster machine fetch web1 /root/.ssh/authorized_keys",
+		"reports: started", "READY", "AAAA me"))
 }
 
-// newDebianRig returns a rig in which the host web1 has the flavor debian and a mirror without the files that match missing.
-// It also returns the mirror's address.
+// newDebianRig returns a rig in which the host web1 has the flavor debian and a mirror without the files that match
+// missing. It also returns the mirror's address.
 func newDebianRig(t *testing.T, missing string) (*rig, string) {
 	t.Helper()
 	r := newRig(t, 1)
@@ -85,7 +87,8 @@ func newDebianRig(t *testing.T, missing string) (*rig, string) {
 
 const showInstallation = "muster host timeline web1; muster machine show web1; muster machine console web1 | tail -n 40"
 
-// follow waits until the installation shows all strings, and logs each new entry of the timeline. It stops waiting at a failure.
+// follow waits until the installation shows all strings, and logs each new entry of the timeline. It stops waiting at a
+// failure.
 func (r *rig) follow(want ...string) {
 	r.t.Helper()
 	logged := map[string]bool{}
@@ -121,7 +124,8 @@ func TestDebianInstallerReportsItsStepsAndLeadsToAReadyHost(t *testing.T) {
 		t.Errorf("the console has the status line of GNU screen:\n%s", console)
 	}
 	r.follow("at step pkgsel", "reports: done", "READY")
-	t.Log(r.sh("muster host timeline web1; muster host list; muster machine fetch web1 /var/lib/dpkg/info/hello.list", "in-sync", "/usr/bin/hello"))
+	t.Log(r.sh("muster host timeline web1; muster host list; muster machine fetch web1 /var/lib/dpkg/info/hello.list",
+		"in-sync", "/usr/bin/hello"))
 }
 
 // The mirror lists a component of the installer, but does not have it.
@@ -136,7 +140,8 @@ func TestDebianInstallerShowsItsQuestion(t *testing.T) {
 	asked := time.Now()
 	r.until("muster machine show web1", "the installer waits at a question: ")
 	t.Logf("the question was shown after %s", time.Since(asked))
-	r.until("muster machine show web1", "Downloading a file failed: (retriever/net/error)") // the installer's own report, which needs no console
+	// The installer's own report, which needs no console.
+	r.until("muster machine show web1", "Downloading a file failed: (retriever/net/error)")
 	t.Log(r.sh(showInstallation))
 	r.sh("muster machine console web1", "saved when the installer asked", "apt-setup-udeb")
 }

@@ -94,15 +94,21 @@ func TestLXDContainerBecomesReadyWhenTheLeaderDiesInCreate(t *testing.T) {
 	}
 	l := newLXD(t)
 	r := newRigOn(t, l.h, 3, "--driver-dir", filepath.Dir(l.driver))
-	r.must(hypervisor.Image{Repository: repository, Packages: checkers(), Files: map[string]string{
-		"/etc/cloud/cloud.cfg.d/99.cfg": "network: {config: disabled}",
-	}}.Write(t.Context(), l.dir+"/debian.img"))
+	r.must(hypervisor.Image{
+		Repository: repository,
+		Packages:   checkers(),
+		Files: map[string]string{
+			"/etc/cloud/cloud.cfg.d/99.cfg": "network: {config: disabled}",
+		},
+	}.Write(t.Context(), l.dir+"/debian.img"))
 	l.addImage("debian", "mkdir rootfs; mount -o loop debian.img rootfs")
 	r.sh(r.documented("drivers.md", "platform create") + "muster machine provision web1")
 	containers := func() []string { return strings.Fields(l.sh("lxc list -f csv -c n")) }
 	leader, err := r.site.Leader(t.Context())
 	r.must(err)
-	r.must(poll.Wait(t.Context(), "a container", timeout, func(context.Context) (bool, error) { return len(containers()) > 0, nil }))
+	r.must(poll.Wait(t.Context(), "a container", timeout, func(context.Context) (bool, error) {
+		return len(containers()) > 0, nil
+	}))
 	r.site.Nodes[leader].Kill()
 	t.Log("the leader was killed at", l.sh("lxc list -f csv -c ns"))
 	r.must(r.site.Nodes[leader].Start())

@@ -1,5 +1,6 @@
-// Command demoprovision takes a host from nothing to a machine with an application, then stops, starts and destroys it. It runs the
-// commands of demo.sh or pxe.sh beside a private libvirtd, and leaves nothing behind. Run it as root in the root of the source tree.
+// Command demoprovision takes a host from nothing to a machine with an application, then stops, starts and destroys it.
+// It runs the commands of demo.sh or pxe.sh beside a private libvirtd, and leaves nothing behind. Run it as root in the
+// root of the source tree.
 package main
 
 import (
@@ -34,7 +35,8 @@ var (
 const runTimeout = 30 * time.Minute
 
 func main() {
-	driver := flag.String("driver", "lxc", "lxc for a container, qemu for a virtual machine, or pxe for one that boots from the network")
+	driver := flag.String("driver", "lxc",
+		"lxc for a container, qemu for a virtual machine, or pxe for one that boots from the network")
 	flag.Parse()
 	ctx, stop := signal.NotifyContext(context.Background(), os.Interrupt, syscall.SIGTERM)
 	defer stop()
@@ -136,11 +138,13 @@ func startLab(ctx context.Context, h *hypervisor.Hypervisor, repository string, 
 	return &lab{Hypervisor: h, site: s, bin: cfg.Bin, dir: cfg.Dir, node: s.Nodes[0]}, nil
 }
 
-// shell returns a command that runs a script on the hypervisor, where muster is logged in to the environment Dev of acme.
+// shell returns a command that runs a script on the hypervisor, where muster is logged in to the environment Dev of
+// acme.
 func (l *lab) shell(ctx context.Context, script string, args ...string) *exec.Cmd {
 	cmd := l.Command(ctx, append([]string{"bash", "-euo", "pipefail", "-c", "cd; " + script, "bash"}, args...)...)
 	cmd.Env = []string{
-		"PATH=" + l.bin + ":" + os.Getenv("PATH"), "HOME=" + l.dir, "LANG=C.UTF-8", "MUSTER_API=" + l.node.API(), "MUSTER_USER=admin",
+		"PATH=" + l.bin + ":" + os.Getenv("PATH"), "HOME=" + l.dir, "LANG=C.UTF-8",
+		"MUSTER_API=" + l.node.API(), "MUSTER_USER=admin",
 		"MUSTER_PASSWORD_FILE=" + l.site.AdminPasswordFile(), "MUSTER_ORGANIZATION=acme", "MUSTER_ENVIRONMENT=Dev",
 	}
 	cmd.SysProcAttr = &syscall.SysProcAttr{Setpgid: true}

@@ -47,7 +47,8 @@ func TestPublishedClientDoesTheWholeCycleOnLibvirt(t *testing.T) {
 		r.sh("./comodit hosts instance show"+host+"; virsh -c qemu:///system domstate web1", "State: "+c.state, c.domain)
 	}
 	r.sh("./comodit hosts instance delete" + host)
-	r.until(`! { virsh -c qemu:///system list --all --name; find ` + hypervisor.PoolPath + ` -name 'muster-*' ! -name '*.gone'; } | grep .`)
+	r.until(`! { virsh -c qemu:///system list --all --name; find ` + hypervisor.PoolPath +
+		` -name 'muster-*' ! -name '*.gone'; } | grep .`)
 }
 
 // installPublishedClient makes ./comodit run the client as the administrator.

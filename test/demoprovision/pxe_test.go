@@ -49,13 +49,18 @@ func newPXERig(t *testing.T, nodes int) pxeRig {
 		guest.Skip(t, "ipxe is not installed: run scripts/setup-lab")
 	}
 	for i := range nodes {
-		if out, err := h.Command(t.Context(), "ip", "address", "add", pxeAddress(i)+"/24", "dev", "virbr0").CombinedOutput(); err != nil {
+		if out, err := h.Command(t.Context(), "ip", "address", "add", pxeAddress(i)+"/24",
+			"dev", "virbr0").CombinedOutput(); err != nil {
 			t.Fatalf("%v: %s", err, out)
 		}
 	}
-	r := pxeRig{newRigOf(t, h, site.Config{Nodes: nodes, Args: []string{"--pxe-dhcp", "proxy"}, Place: func(i int) site.Place {
-		return site.Place{Prefix: append(h.Prefix(), "env", "MUSTER_PXE_LISTEN="+pxeAddress(i)+":8069")}
-	}})}
+	r := pxeRig{newRigOf(t, h, site.Config{
+		Nodes: nodes,
+		Args:  []string{"--pxe-dhcp", "proxy"},
+		Place: func(i int) site.Place {
+			return site.Place{Prefix: append(h.Prefix(), "env", "MUSTER_PXE_LISTEN="+pxeAddress(i)+":8069")}
+		},
+	})}
 	stop, err := r.preparePXE(t.Context())
 	r.must(err)
 	t.Cleanup(stop)
@@ -73,7 +78,8 @@ func (r pxeRig) bootFile(node int, features ...byte) string {
 	r.t.Helper()
 	mac, _ := net.ParseMAC(metalMAC)
 	req, err := dhcpv4.New(dhcpv4.WithHwAddr(mac), dhcpv4.WithMessageType(dhcpv4.MessageTypeRequest),
-		dhcpv4.WithOption(dhcpv4.OptClassIdentifier("PXEClient:Arch:00000")), dhcpv4.WithGeneric(dhcpv4.OptionEtherboot, features))
+		dhcpv4.WithOption(dhcpv4.OptClassIdentifier("PXEClient:Arch:00000")),
+		dhcpv4.WithGeneric(dhcpv4.OptionEtherboot, features))
 	r.must(err)
 	conn, err := r.Dial(r.t.Context(), "udp4", pxeAddress(node)+":4011")
 	r.must(err)
@@ -120,7 +126,12 @@ func (r pxeRig) playInstaller(script string) (job string) {
 }
 
 func (r pxeRig) startAgent() {
-	_, err := r.site.StartAgent(site.AgentConfig{Host: "web1", TokenFile: r.dir + "/token", Root: r.dir + "/root", Prefix: r.Prefix()})
+	_, err := r.site.StartAgent(site.AgentConfig{
+		Host:      "web1",
+		TokenFile: r.dir + "/token",
+		Root:      r.dir + "/root",
+		Prefix:    r.Prefix(),
+	})
 	r.must(err)
 	r.until("muster host show web1 -o wide", "READY")
 }
@@ -134,7 +145,8 @@ func (r pxeRig) wantDisk(node int) {
 
 func (r pxeRig) wantOneInstallation() {
 	r.t.Helper()
-	if timeline := r.sh("muster host timeline web1"); strings.Count(timeline, "boots the installer") != 1 || !strings.Contains(timeline, "reports: done") {
+	if timeline := r.sh("muster host timeline web1"); strings.Count(timeline, "boots the installer") != 1 ||
+		!strings.Contains(timeline, "reports: done") {
 		r.t.Errorf("the timeline is:\n%s", timeline)
 	}
 }
@@ -150,7 +162,8 @@ const turnOn = `virsh -c qemu:///system vol-create-as default metal.img 64M; vir
 // bootSector returns a system that prints a text by the BIOS and halts.
 func bootSector(text string) []byte {
 	sector := make([]byte, 512)
-	// xor ax,ax; mov ds,ax; cld; mov si,text; next: lodsb; or al,al; jz halt; mov ah,14; int 16; jmp next; halt: hlt; jmp halt
+	// xor ax,ax; mov ds,ax; cld; mov si,text; next: lodsb; or al,al; jz halt; mov ah,14; int 16; jmp next; halt: hlt; jmp
+	// halt
 	copy(sector, "\x31\xc0\x8e\xd8\xfc\xbe\x16\x7c\xac\x08\xc0\x74\x06\xb4\x0e\xcd\x10\xeb\xf5\xf4\xeb\xfd"+text+"\r\n")
 	copy(sector[510:], "\x55\xaa")
 	return sector
@@ -291,9 +304,12 @@ func TestPXEInstallsOnceWithAFakeBMCWhenTheLeaderIsKilledInEachStep(t *testing.T
 	b := r.newBMC()
 	before := func(method string) *holdPoint { return &holdPoint{method: method} }
 	after := func(method string) *holdPoint { return &holdPoint{method: method, after: true} }
-	b.Update(func(m *bmctest.Machine) { m.Status = http.StatusServiceUnavailable }) // the request leaves the check to the leader
+	// The request leaves the check to the leader.
+	b.Update(func(m *bmctest.Machine) { m.Status = http.StatusServiceUnavailable })
 	r.sh(standIn + addWeb1 + b.settings + "muster machine provision web1")
-	r.killLeadersAt(b, func() { b.Update(func(m *bmctest.Machine) { m.Status = 0 }) }, before("GET"), after("PATCH"), after("POST"))
+	r.killLeadersAt(b, func() {
+		b.Update(func(m *bmctest.Machine) { m.Status = 0 })
+	}, before("GET"), after("PATCH"), after("POST"))
 	r.until("muster machine show web1 -o json", "the machine boots from the network")
 	resets := len(b.Machine().Resets)
 
@@ -325,7 +341,8 @@ func TestPXEInstallsOnceWithAFakeBMCWhenTheLeaderIsKilledInEachStep(t *testing.T
 	}
 	r.wantDisk(0)
 	r.sh("curl -s -o /dev/null -w '%{http_code}' "+job+"/token", "404")
-	r.sh("muster host create web2 --platform rack --distribution debian; muster setting set mac_address " + metalMAC + " --host web2; muster machine provision web2")
+	r.sh("muster host create web2 --platform rack --distribution debian; muster setting set mac_address " + metalMAC +
+		" --host web2; muster machine provision web2")
 	for _, n := range r.site.Nodes {
 		r.sh("! grep -e muster-enroll- -e " + job[strings.LastIndex(job, ".")+1:] + " -e " + bmctest.Password + " " + n.Log)
 	}
@@ -357,7 +374,12 @@ func TestPublishedClientDoesTheWholeCycleOnPXEWithAFakeBMC(t *testing.T) {
 
 	b.Update(func(m *bmctest.Machine) { m.On = true })
 	r.sh(b.settings)
-	for _, c := range []struct{ verb, state string }{{"shutdown", "STOPPED"}, {"start", "RUNNING"}, {"poweroff", "STOPPED"}, {"start", "RUNNING"}} {
+	for _, c := range []struct{ verb, state string }{
+		{"shutdown", "STOPPED"},
+		{"start", "RUNNING"},
+		{"poweroff", "STOPPED"},
+		{"start", "RUNNING"},
+	} {
 		if out := r.sh("./comodit hosts instance " + c.verb + host); out != "" {
 			t.Fatalf("%s: %s", c.verb, out)
 		}

@@ -104,28 +104,30 @@ func TestChartKeepsMajorityAndPrivatePorts(t *testing.T) {
 	t.Parallel()
 	three := chartRender(t)
 	three.expect(t, map[string]string{
-		"StatefulSet/muster spec podManagementPolicy":               "Parallel",
-		"StatefulSet/muster spec serviceName":                       "muster-nodes",
-		"Service/muster-nodes spec clusterIP":                       "None",
-		"Service/muster-nodes spec publishNotReadyAddresses":        "true",
-		"Service/muster-api spec publishNotReadyAddresses":          "",
-		"Service/muster-api spec ports":                             "[map[name:api port:8000 targetPort:api]]",
-		"Service/muster-bus spec ports":                             "[map[name:bus port:5671 targetPort:bus]]",
-		"Service/muster-auth":                                       "",
-		"PodDisruptionBudget/muster spec maxUnavailable":            "1",
-		chartPod + "securityContext fsGroupChangePolicy":            "OnRootMismatch",
-		chartPod + "securityContext runAsNonRoot":                   "true",
-		chartPod + "securityContext seccompProfile type":            "RuntimeDefault",
-		chartPod + "topologySpreadConstraints 0 topologyKey":        "topology.kubernetes.io/zone",
-		chartPod + "volumes 0 secret secretName":                    "keys",
-		chartContainer + "args 3":                                   "--advertise=$(POD_NAME).muster-nodes.ops.svc.cluster.local",
+		"StatefulSet/muster spec podManagementPolicy":        "Parallel",
+		"StatefulSet/muster spec serviceName":                "muster-nodes",
+		"Service/muster-nodes spec clusterIP":                "None",
+		"Service/muster-nodes spec publishNotReadyAddresses": "true",
+		"Service/muster-api spec publishNotReadyAddresses":   "",
+		"Service/muster-api spec ports":                      "[map[name:api port:8000 targetPort:api]]",
+		"Service/muster-bus spec ports":                      "[map[name:bus port:5671 targetPort:bus]]",
+		"Service/muster-auth":                                "",
+		"PodDisruptionBudget/muster spec maxUnavailable":     "1",
+		chartPod + "securityContext fsGroupChangePolicy":     "OnRootMismatch",
+		chartPod + "securityContext runAsNonRoot":            "true",
+		chartPod + "securityContext seccompProfile type":     "RuntimeDefault",
+		chartPod + "topologySpreadConstraints 0 topologyKey": "topology.kubernetes.io/zone",
+		chartPod + "volumes 0 secret secretName":             "keys",
+		chartContainer +
+			"args 3": "--advertise=$(POD_NAME).muster-nodes.ops.svc.cluster.local",
 		chartContainer + "readinessProbe httpGet path":              "/readyz?voter",
 		chartContainer + "resources limits memory":                  "2Gi",
 		chartContainer + "securityContext allowPrivilegeEscalation": "false",
 		chartContainer + "securityContext capabilities drop":        "[ALL]",
 	})
 	const template = "StatefulSet/muster spec template"
-	if five := chartRender(t, "--set", "replicas=5"); five.get(template) != three.get(template) || five.get("StatefulSet/muster spec replicas") != "5" {
+	if five := chartRender(t, "--set", "replicas=5"); five.get(template) != three.get(template) ||
+		five.get("StatefulSet/muster spec replicas") != "5" {
 		t.Error("scaling must change the number of pods, and restart none")
 	}
 	if chartRender(t, "--set", "settings.log-level=debug").get(template) == three.get(template) {
@@ -135,7 +137,8 @@ func TestChartKeepsMajorityAndPrivatePorts(t *testing.T) {
 
 func TestChartRendersOptionalParts(t *testing.T) {
 	t.Parallel()
-	chartRender(t, "--set", "settings.bus=amqp://orchestrator@rabbit:5672/,services.auth.type=NodePort,services.auth.nodePort=30003",
+	chartRender(t, "--set",
+		"settings.bus=amqp://orchestrator@rabbit:5672/,services.auth.type=NodePort,services.auth.nodePort=30003",
 		"--set", "ingress.enabled=true,ingress.tlsSecret=tls,serviceMonitor.enabled=true,serviceMonitor.labels.release=prom",
 		"--set", "image.tag=1.2.0,storage.className=fast,nodeSelector.disk=ssd,podAnnotations.team=ops,extraEnv[0].name=TZ",
 		"--set", "extraVolumes[0].name=ca,extraVolumeMounts[0].mountPath=/ca",
@@ -170,7 +173,8 @@ func TestChartRefusesWrongValues(t *testing.T) {
 		"replicas=2":                   "replicas",
 		"replicaCount=5":               "replicaCount",
 	} {
-		if out, err := chartHelm(t, "template", chartDir, "--set", chartRequired, "--set", set); err == nil || !strings.Contains(out, want) {
+		if out, err := chartHelm(t, "template", chartDir, "--set", chartRequired, "--set", set); err == nil ||
+			!strings.Contains(out, want) {
 			t.Errorf("--set %s: %v, want an error with %q\n%.500s", set, err, want, out)
 		}
 	}

@@ -38,7 +38,8 @@ func (w *composeWriter) during(name string, do func()) {
 			defer tick.Stop()
 			for k := 0; ctx.Err() == nil; k++ {
 				start := time.Now()
-				if _, err := c.CreateOrganization(w.t.Context(), model.Organization{Name: fmt.Sprintf("%s-%d-%d", name, i, k)}); err != nil {
+				if _, err := c.CreateOrganization(w.t.Context(),
+					model.Organization{Name: fmt.Sprintf("%s-%d-%d", name, i, k)}); err != nil {
 					w.t.Errorf("%s: a write failed: %v", name, err)
 				} else {
 					w.wrote.Add(1)

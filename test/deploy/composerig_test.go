@@ -50,9 +50,14 @@ func newComposeRig(t *testing.T, images ...string) *composeRig {
 		}
 	}
 	box := sandbox.New(t)
-	r := &composeRig{t: t, box: box, path: testenv.Programs(t) + ":" + compose + ":/usr/sbin:/usr/bin",
-		http: &http.Client{Timeout: time.Minute, Transport: &http.Transport{DialContext: box.Dial}}}
-	box.Start(t, "dockerd", "env", "PATH="+r.path, "dockerd", "--oom-score-adjust=0", "--default-ulimit", "nofile=20000:20000")
+	r := &composeRig{
+		t:    t,
+		box:  box,
+		path: testenv.Programs(t) + ":" + compose + ":/usr/sbin:/usr/bin",
+		http: &http.Client{Timeout: time.Minute, Transport: &http.Transport{DialContext: box.Dial}},
+	}
+	box.Start(t, "dockerd", "env", "PATH="+r.path, "dockerd", "--oom-score-adjust=0",
+		"--default-ulimit", "nofile=20000:20000")
 	repository, err := filepath.Abs(composeRepository)
 	if err != nil {
 		t.Fatal(err)
@@ -109,7 +114,8 @@ func (r *composeRig) wait(what, script string) {
 // until waits until do succeeds.
 func (r *composeRig) until(what string, do func(context.Context) error) {
 	r.t.Helper()
-	if err := poll.Wait(r.t.Context(), what, composeLimit, func(ctx context.Context) (bool, error) { return true, do(ctx) }); err != nil {
+	if err := poll.Wait(r.t.Context(), what, composeLimit,
+		func(ctx context.Context) (bool, error) { return true, do(ctx) }); err != nil {
 		r.t.Fatal(err)
 	}
 }
@@ -137,7 +143,13 @@ func (r *composeRig) password() string {
 // client returns a client of the administrator that repeats writes for some time.
 func (r *composeRig) client(retryFor time.Duration) *client.Client {
 	r.t.Helper()
-	c, err := client.New(client.Config{URL: composeURL + "/api", User: "admin", Password: r.password(), HTTP: r.http, RetryFor: retryFor})
+	c, err := client.New(client.Config{
+		URL:      composeURL + "/api",
+		User:     "admin",
+		Password: r.password(),
+		HTTP:     r.http,
+		RetryFor: retryFor,
+	})
 	if err != nil {
 		r.t.Fatal(err)
 	}
@@ -167,8 +179,8 @@ func (r *composeRig) request(method, path string) (status int, body []byte) {
 	return status, body
 }
 
-// enroll enrolls the host web1 with what the install line names: the agent that the image serves, the bus and the token. It does
-// not run the line, which would install a package on this machine.
+// enroll enrolls the host web1 with what the install line names: the agent that the image serves, the bus and the
+// token. It does not run the line, which would install a package on this machine.
 func (r *composeRig) enroll(variables ...string) {
 	r.t.Helper()
 	r.sh("muster organization create acme; muster environment create Prod -O acme")
@@ -195,9 +207,11 @@ func (r *composeRig) enroll(variables ...string) {
 			r.t.Fatal(err)
 		}
 	}
-	r.sh("install agent.new agent; mv token.new token") // a file that this process has written may still be open in a child
+	// A file that this process has written may still be open in a child.
+	r.sh("install agent.new agent; mv token.new token")
 	_, bus, _ := strings.Cut(token.Line, " --bus ")
-	run := " ./agent run --name web1 --token-file token --state $PWD/state --root $PWD/root --simulate --bus " + strings.TrimSuffix(bus, ")")
+	run := " ./agent run --name web1 --token-file token --state $PWD/state --root $PWD/root --simulate --bus " +
+		strings.TrimSuffix(bus, ")")
 	r.box.Start(r.t, "agent", "sh", "-c", strings.Join(variables, " ")+run)
 	r.until("the host", func(ctx context.Context) error {
 		host, err := c.GetHost(ctx, "acme", "Prod", "web1")
@@ -212,5 +226,6 @@ func (r *composeRig) enroll(variables ...string) {
 // askAgent waits until the agent responds to a request.
 func (r *composeRig) askAgent() {
 	r.t.Helper()
-	r.wait("a response of the agent", "muster inventory run facts -n web1 -O acme -E Prod --full --wait --timeout 30s | grep 'kernelName: linux'")
+	r.wait("a response of the agent",
+		"muster inventory run facts -n web1 -O acme -E Prod --full --wait --timeout 30s | grep 'kernelName: linux'")
 }

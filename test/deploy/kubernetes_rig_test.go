@@ -23,17 +23,19 @@ const (
 	kubeLimit  = 10 * time.Minute // of each wait and command
 )
 
-// kube is a Kubernetes cluster of one machine in a sandbox. Its directory has a copy of deploy/, as the documentation expects.
+// kube is a Kubernetes cluster of one machine in a sandbox. Its directory has a copy of deploy/, as the documentation
+// expects.
 type kube struct {
 	t   *testing.T
 	box *sandbox.Sandbox
 	env []string // NAME=VALUE
 }
 
-// kubeStart starts Kubernetes with Muster's image, under the name that the documentation uses. If MUSTER_TEST_RELEASE is a version,
-// image and chart are those that make release has written.
+// kubeStart starts Kubernetes with Muster's image, under the name that the documentation uses. If MUSTER_TEST_RELEASE
+// is a version, image and chart are those that make release has written.
 func kubeStart(t *testing.T) *kube {
-	path := strings.Join([]string{testenv.Programs(t), testenv.Conda(t, "helm"), testenv.Conda(t, "kubernetes"), os.Getenv("PATH")}, ":")
+	path := strings.Join([]string{testenv.Programs(t), testenv.Conda(t, "helm"),
+		testenv.Conda(t, "kubernetes"), os.Getenv("PATH")}, ":")
 	repository, err := filepath.Abs(chartRepository)
 	if err != nil {
 		t.Fatal(err)
@@ -50,7 +52,9 @@ func kubeStart(t *testing.T) *kube {
 		chart = fmt.Sprintf("rm -r deploy/helm/muster; tar -xzf %s/dist/muster-%s.tgz -C deploy/helm; ", repository, version)
 	}
 	k := &kube{t: t, box: sandbox.New(t)}
-	k.env = []string{"PATH=" + path, "HOME=" + k.box.Dir, "KUBECONFIG=" + k.box.Dir + "/kubeconfig", "NODE_IP=" + kubeNodeIP}
+	k.env = []string{
+		"PATH=" + path, "HOME=" + k.box.Dir, "KUBECONFIG=" + k.box.Dir + "/kubeconfig", "NODE_IP=" + kubeNodeIP,
+	}
 	script := filepath.Join(repository, "test/deploy/testdata/kubernetes.sh")
 	k.sh("cp -r " + repository + "/deploy .; " + chart + script + " setup")
 	for _, part := range []string{"etcd", "apiserver", "containerd"} {
@@ -71,7 +75,10 @@ func kubeStart(t *testing.T) *kube {
 
 // kubeKeepKernel fails the test if it changes the settings of the machine that a kubelet wants to change.
 func kubeKeepKernel(t *testing.T) {
-	for _, name := range []string{"kernel/panic", "kernel/panic_on_oops", "kernel/keys/root_maxkeys", "vm/overcommit_memory", "vm/panic_on_oom", "net/ipv4/ip_forward"} {
+	for _, name := range []string{
+		"kernel/panic", "kernel/panic_on_oops", "kernel/keys/root_maxkeys", "vm/overcommit_memory",
+		"vm/panic_on_oom", "net/ipv4/ip_forward",
+	} {
 		before, _ := os.ReadFile("/proc/sys/" + name) // some kernels lack one
 		t.Cleanup(func() {
 			if after, _ := os.ReadFile("/proc/sys/" + name); !bytes.Equal(before, after) {
@@ -114,7 +121,8 @@ func (k *kube) start(name, script string) { k.box.Start(k.t, name, k.argv(script
 // wait waits until check returns nil.
 func (k *kube) wait(what string, check func() error) {
 	k.t.Helper()
-	if err := poll.Wait(k.t.Context(), what, kubeLimit, func(context.Context) (bool, error) { return true, check() }); err != nil {
+	if err := poll.Wait(k.t.Context(), what, kubeLimit,
+		func(context.Context) (bool, error) { return true, check() }); err != nil {
 		k.t.Fatal(err)
 	}
 }
@@ -122,7 +130,10 @@ func (k *kube) wait(what string, check func() error) {
 // until repeats a script until it succeeds.
 func (k *kube) until(script string) {
 	k.t.Helper()
-	k.wait("a command to succeed", func() error { _, err := k.try(script); return err })
+	k.wait("a command to succeed", func() error {
+		_, err := k.try(script)
+		return err
+	})
 }
 
 // documented runs the commands of the documentation that contain a text.

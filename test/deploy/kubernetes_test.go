@@ -57,10 +57,12 @@ func TestKubernetes(t *testing.T) {
 func (s *kubeSite) install() {
 	s.documented("create namespace")
 	s.until("kubectl -n muster get serviceaccount default")
-	if _, err := s.try("kubectl -n muster run unrestricted --image=pause:lab"); err == nil || !strings.Contains(err.Error(), `PodSecurity "restricted`) {
+	if _, err := s.try("kubectl -n muster run unrestricted --image=pause:lab"); err == nil ||
+		!strings.Contains(err.Error(), `PodSecurity "restricted`) {
 		s.t.Fatalf("the namespace does not enforce Pod Security: %v", err)
 	}
-	if notes := s.documented("helm -n muster install"); !strings.Contains(notes, "Sign in at https://muster.example.org as admin") {
+	if notes := s.documented("helm -n muster install"); !strings.Contains(notes,
+		"Sign in at https://muster.example.org as admin") {
 		s.t.Errorf("the notes do not say how to sign in:\n%s", notes)
 	}
 	s.signIn()
@@ -73,7 +75,12 @@ func (s *kubeSite) install() {
 func (s *kubeSite) client(keepAlive bool) *client.Client {
 	transport := &http.Transport{DialContext: s.box.Dial, DisableKeepAlives: !keepAlive}
 	s.t.Cleanup(transport.CloseIdleConnections)
-	c, err := client.New(client.Config{URL: s.url, User: "admin", Password: s.password, HTTP: &http.Client{Timeout: time.Minute, Transport: transport}})
+	c, err := client.New(client.Config{
+		URL:      s.url,
+		User:     "admin",
+		Password: s.password,
+		HTTP:     &http.Client{Timeout: time.Minute, Transport: transport},
+	})
 	if err != nil {
 		s.t.Fatal(err)
 	}
@@ -91,7 +98,8 @@ func (s *kubeSite) signIn() {
 
 func (s *kubeSite) call(name string, body, out any) {
 	s.t.Helper()
-	if err := s.api.Call(s.t.Context(), client.Op{Name: name, Params: map[string]string{"org": "acme", "env": "prod"}, Body: body}, out); err != nil {
+	if err := s.api.Call(s.t.Context(),
+		client.Op{Name: name, Params: map[string]string{"org": "acme", "env": "prod"}, Body: body}, out); err != nil {
 		s.t.Fatalf("%s: %v", name, err)
 	}
 }
@@ -101,10 +109,12 @@ func (s *kubeSite) enroll(host, bus string) {
 	s.call("enrolltokens.create", spec.EnrollTokenRequest{Expires: "1h"}, &token)
 	s.host = host
 	s.sh(fmt.Sprintf("mkdir -p %s/root; cd %[1]s; echo %s >token; echo here >root/proof", host, token.Token))
-	s.start("agent", fmt.Sprintf("cd %s; SSL_CERT_FILE=/etc/rabbitmq/ca.crt exec muster-agent run --name %[1]s --token-file token --state $PWD/state --root $PWD/root --bus %s", host, bus))
+	s.start("agent", fmt.Sprintf("cd %s; SSL_CERT_FILE=/etc/rabbitmq/ca.crt exec muster-agent run --name %[1]s "+
+		"--token-file token --state $PWD/state --root $PWD/root --bus %s", host, bus))
 }
 
-// waitHealthy waits until the Service leads to a healthy cluster of n voters without other members, and n pods are ready.
+// waitHealthy waits until the Service leads to a healthy cluster of n voters without other members, and n pods are
+// ready.
 func (s *kubeSite) waitHealthy(n int) {
 	s.t.Helper()
 	s.wait(fmt.Sprintf("%d healthy voters", n), func() error {
@@ -127,7 +137,8 @@ func (s *kubeSite) check(n int) {
 	s.wait("the agent's response", func() error {
 		var text []byte
 		params := map[string]string{"org": "acme", "env": "prod", "host": s.host}
-		err := s.api.Call(s.t.Context(), client.Op{Name: "host.instance.files.show", Params: params, Query: map[string][]string{"path": {"/proof"}}}, &text)
+		err := s.api.Call(s.t.Context(),
+			client.Op{Name: "host.instance.files.show", Params: params, Query: map[string][]string{"path": {"/proof"}}}, &text)
 		if err == nil && string(text) != "here\n" {
 			err = fmt.Errorf("its file has %q", text)
 		}
@@ -143,7 +154,8 @@ func (s *kubeSite) check(n int) {
 			s.t.Fatalf("the acknowledged write of %s is lost", key)
 		}
 	}
-	if restarts := s.pods("status.containerStatuses[0].restartCount"); slices.ContainsFunc(restarts, func(n string) bool { return n != "0" }) {
+	if restarts := s.pods("status.containerStatuses[0].restartCount"); slices.ContainsFunc(restarts,
+		func(n string) bool { return n != "0" }) {
 		s.t.Fatalf("the containers were restarted %v times", restarts)
 	}
 }
@@ -305,7 +317,8 @@ func (s *kubeSite) installWithRabbitMQ() {
 		cd /etc/rabbitmq
 		openssl req -x509 -newkey rsa:2048 -nodes -subj /CN=ca -keyout ca.key -out ca.crt
 		openssl req -x509 -newkey rsa:2048 -nodes -subj /CN=rabbit -CA ca.crt -CAkey ca.key -addext subjectAltName=IP:$NODE_IP -keyout rabbit.key -out rabbit.crt`)
-	s.start("rabbitmq", "LANG=C.UTF-8 RABBITMQ_MNESIA_BASE=$PWD/rabbitmq RABBITMQ_LOGS=- exec /usr/lib/rabbitmq/bin/rabbitmq-server")
+	s.start("rabbitmq",
+		"LANG=C.UTF-8 RABBITMQ_MNESIA_BASE=$PWD/rabbitmq RABBITMQ_LOGS=- exec /usr/lib/rabbitmq/bin/rabbitmq-server")
 	s.until(": </dev/tcp/$NODE_IP/5672")
 	s.sh("export PATH=/usr/lib/rabbitmq/bin:$PATH LANG=C.UTF-8; rabbitmqctl await_startup; sh -e deploy/rabbitmq/policies.sh")
 	s.signIn()

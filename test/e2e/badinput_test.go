@@ -66,12 +66,19 @@ func TestBadInput(t *testing.T) {
 func (r *rig) snapshot() string {
 	r.t.Helper()
 	var b bytes.Buffer
-	for _, op := range []string{"organizations.list", "environments.list", "applications.list", "hosts.list", "users.list"} {
+	for _, op := range []string{
+		"organizations.list", "environments.list", "applications.list", "hosts.list", "users.list",
+	} {
 		var items []map[string]any
 		var l struct{ Items []map[string]any }
 		r.call(client.Op{Name: op, Params: r.params()}, &l)
 		for _, i := range l.Items {
-			items = append(items, map[string]any{"name": i["name"], "username": i["username"], "state": i["state"], "applications": i["applications"]})
+			items = append(items, map[string]any{
+				"name":         i["name"],
+				"username":     i["username"],
+				"state":        i["state"],
+				"applications": i["applications"],
+			})
 		}
 		text, _ := json.Marshal(items)
 		fmt.Fprintf(&b, "%s %s\n", op, text)
@@ -119,8 +126,10 @@ func (r *rig) serverArgs(data string, more ...string) []string {
 		r.t.Fatal(err)
 	}
 	at := func(k int) string { return net.JoinHostPort("127.0.0.1", strconv.Itoa(ports[k])) }
-	return append([]string{"server", "--name", "other", "--data", data, "--http", at(0), "--cluster", at(1), "--gossip", at(2),
-		"--bus-listen", at(3), "--advertise", "127.0.0.1", "--log-level", "error"}, more...)
+	return append([]string{
+		"server", "--name", "other", "--data", data, "--http", at(0), "--cluster", at(1), "--gossip", at(2),
+		"--bus-listen", at(3), "--advertise", "127.0.0.1", "--log-level", "error",
+	}, more...)
 }
 
 func (r *rig) file(name, text string) string {
@@ -138,7 +147,8 @@ func (r *rig) bodyNotJSON() {
 		r.t.Fatal(err)
 	}
 	for _, body := range []string{"not JSON", `{"name": "cut`, `["a list"]`, `{"name": 7}`, ""} {
-		req, err := http.NewRequestWithContext(r.ctx, http.MethodPost, r.site.Nodes[0].API()+"/organizations/", strings.NewReader(body))
+		req, err := http.NewRequestWithContext(r.ctx, http.MethodPost,
+			r.site.Nodes[0].API()+"/organizations/", strings.NewReader(body))
 		if err != nil {
 			r.t.Fatal(err)
 		}
@@ -151,7 +161,8 @@ func (r *rig) bodyNotJSON() {
 		text, err := io.ReadAll(resp.Body)
 		resp.Body.Close()
 		var p spec.Problem
-		if err := errors.Join(err, json.Unmarshal(text, &p)); err != nil || resp.StatusCode != http.StatusBadRequest || len(p.Error) == 0 || p.Error[0] == "" {
+		if err := errors.Join(err, json.Unmarshal(text, &p)); err != nil || resp.StatusCode != http.StatusBadRequest ||
+			len(p.Error) == 0 || p.Error[0] == "" {
 			r.t.Errorf("the response to %q is %d %s (%v), expected 400 with an error text", body, resp.StatusCode, text, err)
 		}
 		r.t.Logf("%q: %s", body, p.Error)
@@ -163,7 +174,8 @@ func (r *rig) absentFile() {
 	if err != nil {
 		r.t.Fatal(err)
 	}
-	doc := json.RawMessage(`{"name": "broken", "handlers": [{"name": "h", "on": ["k"], "do": [{"action": "update", "resource": "file://nowhere.conf"}]}]}`)
+	doc := json.RawMessage(
+		`{"name": "broken", "handlers": [{"name": "h", "on": ["k"], "do": [{"action": "update", "resource": "file://nowhere.conf"}]}]}`)
 	err = c.Call(r.ctx, client.Op{Name: "applications.create", Params: r.params(), Body: doc}, nil)
 	if model.CodeOf(err) != model.Invalid || !strings.Contains(err.Error(), "nowhere.conf") {
 		r.t.Errorf("got %v, expected an error that names the file", err)
@@ -176,7 +188,11 @@ func (r *rig) missingValue(root string) {
 		{"name": "a", "path": "/etc/a", "mode": "644", "template": {"name": "a", "delimiter": {"start": "${", "end": "}"}}},
 		{"name": "b", "path": "/etc/b", "mode": "644", "template": {"name": "b", "delimiter": {"start": "${", "end": "}"}}}]}`),
 		map[string]string{"a": "first line\nhost ${no_such_value}\n", "b": "plain\n"})
-	r.call(client.Op{Name: "host.applications.create", Params: r.params("host", badHost), Body: map[string]string{"application": "missing"}}, nil)
+	r.call(client.Op{
+		Name:   "host.applications.create",
+		Params: r.params("host", badHost),
+		Body:   map[string]string{"application": "missing"},
+	}, nil)
 	changes := r.waitForChanges(badHost)
 	last := changes[len(changes)-1]
 	for _, want := range []string{"line 2", "no_such_value"} {
@@ -199,8 +215,10 @@ func (r *rig) missingValue(root string) {
 
 // enrollArgs returns the arguments of an agent that is to enroll with this site.
 func (r *rig) enrollArgs(tokenFile string) []string {
-	return []string{"run", "--bus", r.site.Nodes[0].BusURL(), "--token-file", tokenFile, "--state", filepath.Join(r.t.TempDir(), "state"),
-		"--root", r.t.TempDir(), "--name", "second"}
+	return []string{
+		"run", "--bus", r.site.Nodes[0].BusURL(), "--token-file", tokenFile, "--state", filepath.Join(r.t.TempDir(), "state"),
+		"--root", r.t.TempDir(), "--name", "second",
+	}
 }
 
 func (r *rig) tokenTwice(token string) {
@@ -209,9 +227,11 @@ func (r *rig) tokenTwice(token string) {
 
 func (r *rig) agentTokens() {
 	r.expectRefusal([]string{"token"}, "muster-agent", r.enrollArgs(r.file("token", "not a token\n"))...)
-	r.expectRefusal([]string{"token", "no such file"}, "muster-agent", r.enrollArgs(filepath.Join(r.t.TempDir(), "absent"))...)
+	r.expectRefusal([]string{"token", "no such file"}, "muster-agent",
+		r.enrollArgs(filepath.Join(r.t.TempDir(), "absent"))...)
 	state := r.file("state", "a file in place of a directory")
-	r.expectRefusal([]string{"state"}, "muster-agent", "run", "--bus", r.site.Nodes[0].BusURL(), "--token-file", r.enrollToken(1), "--state", state, "--root", r.t.TempDir())
+	r.expectRefusal([]string{"state"}, "muster-agent", "run", "--bus", r.site.Nodes[0].BusURL(), "--token-file",
+		r.enrollToken(1), "--state", state, "--root", r.t.TempDir())
 }
 
 // wrongJoinTokens starts nodes with a string that is not a token, and with a valid token of another cluster.
@@ -221,7 +241,8 @@ func (r *rig) wrongJoinTokens() {
 	other.call(client.Op{Name: "cluster.token", Body: spec.JoinTokenRequest{Expires: "1h"}}, &good)
 	for _, text := range []string{"not a token", good.Token} {
 		data := filepath.Join(r.t.TempDir(), "data")
-		output := r.expectRefusal([]string{"token"}, "muster", r.serverArgs(data, "--join", r.site.Nodes[0].Cluster, "--token-file", r.file("token", text))...)
+		output := r.expectRefusal([]string{"token"}, "muster",
+			r.serverArgs(data, "--join", r.site.Nodes[0].Cluster, "--token-file", r.file("token", text))...)
 		if text == good.Token && strings.Contains(output, text) {
 			r.t.Error("the token is in the output")
 		}
@@ -240,7 +261,12 @@ func (r *rig) secondServer() {
 // to its data directory.
 func (r *rig) portInUse() {
 	n := r.site.Nodes[0]
-	for flag, addr := range map[string]string{"--http": n.HTTP, "--cluster": n.Cluster, "--gossip": n.Gossip, "--bus-listen": n.BusAddr} {
+	for flag, addr := range map[string]string{
+		"--http":       n.HTTP,
+		"--cluster":    n.Cluster,
+		"--gossip":     n.Gossip,
+		"--bus-listen": n.BusAddr,
+	} {
 		data := filepath.Join(r.t.TempDir(), "data")
 		r.expectRefusal([]string{flag, "in use"}, "muster", r.serverArgs(data, flag, addr)...)
 		left, _ := filepath.Glob(filepath.Join(data, "cluster", "*"))
@@ -253,6 +279,7 @@ func (r *rig) portInUse() {
 func (r *rig) unwritable() {
 	blocked := filepath.Join(r.file("file", "not a directory"), "data")
 	r.expectRefusal([]string{"--data", filepath.Dir(blocked)}, "muster", r.serverArgs(blocked)...)
-	r.expectRefusal([]string{"--state"}, "muster-agent", "run", "--bus", r.site.Nodes[0].BusURL(), "--token-file", r.enrollToken(1),
+	r.expectRefusal([]string{"--state"}, "muster-agent", "run", "--bus",
+		r.site.Nodes[0].BusURL(), "--token-file", r.enrollToken(1),
 		"--state", blocked, "--root", r.t.TempDir(), "--name", "second")
 }

@@ -21,14 +21,20 @@ import (
 	"github.com/muster-hq/muster/test/site"
 )
 
-// startHosts starts the agents h00, h01, ..., and waits until they are online. Commands run in the root directory of their agent.
+// startHosts starts the agents h00, h01, ..., and waits until they are online. Commands run in the root directory of
+// their agent.
 func (r *rig) startHosts(n int, args ...string) {
 	r.t.Helper()
 	token := r.enrollToken(n)
 	first := len(r.site.Agents)
 	for i := first; i < first+n; i++ {
 		name := fmt.Sprintf("h%02d", i)
-		_, err := r.site.StartAgent(site.AgentConfig{Host: name, TokenFile: token, Root: filepath.Join(r.dir, "root-"+name), Args: args})
+		_, err := r.site.StartAgent(site.AgentConfig{
+			Host:      name,
+			TokenFile: token,
+			Root:      filepath.Join(r.dir, "root-"+name),
+			Args:      args,
+		})
 		r.must(err)
 	}
 	r.until("the agents to be online", func() bool {
@@ -80,7 +86,11 @@ func (r *rig) begin(node int, line string, more ...string) *running {
 	r.t.Helper()
 	ctx, cancel := context.WithTimeout(r.ctx, 4*limit)
 	r.t.Cleanup(cancel)
-	p := &running{rig: r, cmd: exec.CommandContext(ctx, filepath.Join(testenv.Programs(r.t), "muster"), append(strings.Fields(line), more...)...)}
+	p := &running{
+		rig: r,
+		cmd: exec.CommandContext(ctx, filepath.Join(testenv.Programs(r.t), "muster"),
+			append(strings.Fields(line), more...)...),
+	}
 	p.cmd.Env, p.cmd.Stdout, p.cmd.Stderr = r.musterEnvironment(node), p, p
 	r.must(p.cmd.Start())
 	return p
@@ -94,7 +104,9 @@ func (r *rig) shell(flags, script string) *running {
 
 func (p *running) prints(text string) *running {
 	p.t.Helper()
-	if err := poll.Wait(p.ctx, text, 2*limit, func(context.Context) (bool, error) { return strings.Contains(p.text(), text), nil }); err != nil {
+	if err := poll.Wait(p.ctx, text, 2*limit, func(context.Context) (bool, error) {
+		return strings.Contains(p.text(), text), nil
+	}); err != nil {
 		p.t.Fatalf("%v:\n%.3000s", err, p.text())
 	}
 	return p
@@ -135,8 +147,10 @@ func TestCommandsShowBoundedOutputAndLeaveTheHostAlone(t *testing.T) {
 	before := r.expectMuster(0, 0, "host list -o csv") // all that follows runs beside a stopped rollout
 
 	r.putFile("root-h02/odd", "")
-	out := r.shell("-q name:h*", "echo same; ! test -e odd").ends(3, "production/h00", "production/h02: failed: exit status 1\n    same\n", "2 of 3 hosts succeeded")
-	r.expectMuster(0, 0, "rollout output "+rolloutIn(out), "production/h00, production/h01: succeeded\n    same\n", "'echo same; ! test -e odd'")
+	out := r.shell("-q name:h*", "echo same; ! test -e odd").ends(3, "production/h00",
+		"production/h02: failed: exit status 1\n    same\n", "2 of 3 hosts succeeded")
+	r.expectMuster(0, 0, "rollout output "+rolloutIn(out),
+		"production/h00, production/h01: succeeded\n    same\n", "'echo same; ! test -e odd'")
 	r.must(os.Remove(r.dir + "/root-h02/odd"))
 	r.expectMuster(0, 0, "rollout retry --wait "+rolloutIn(out), "3 of 3 hosts succeeded")
 	r.expectMuster(0, 3, "run h00 -- false", "exit status 1")
@@ -144,13 +158,16 @@ func TestCommandsShowBoundedOutputAndLeaveTheHostAlone(t *testing.T) {
 	r.expectMuster(0, 0, "run h00 h01 -o csv -- echo $HOME", "production/h01,succeeded,0,,", "$HOME")
 	r.expectMuster(0, 0, "log audit", "Run echo on 2 host(s): echo '$HOME'")
 
-	p := r.shell("h00", "printf 'first hunter2'; sleep 1; echo hunter2; "+untilGo+`; printf 'last\033[2J'`).prints("production/h00: first ")
+	p := r.shell("h00", "printf 'first hunter2'; sleep 1; echo hunter2; "+untilGo+`; printf 'last\033[2J'`).
+		prints("production/h00: first ")
 	r.putFile("root-h00/go", "")
-	if out := p.ends(0, `production/h00: last\x1b[2J`); strings.Count(out, "first") != 1 || strings.Contains(out, "hunter2") {
+	if out := p.ends(0, `production/h00: last\x1b[2J`); strings.Count(out, "first") != 1 ||
+		strings.Contains(out, "hunter2") {
 		t.Errorf("a line is repeated, or has the secret:\n%s", out)
 	}
 	out = r.expectMuster(0, 3, "run h00 --limit 2s -- yes", "longer than its limit of 2s", "bytes left out")
-	if stored := r.expectMuster(0, 0, "rollout output -o jsonpath=[0].output "+rolloutIn(out)); len(stored) > 66<<10 || strings.Count(out, "\n") > 500_000 {
+	if stored := r.expectMuster(0, 0, "rollout output -o jsonpath=[0].output "+rolloutIn(out)); len(stored) > 66<<10 ||
+		strings.Count(out, "\n") > 500_000 {
 		t.Errorf("%d bytes are stored, and %d lines were shown", len(stored), strings.Count(out, "\n"))
 	}
 	r.shell("h00 --limit 60s", "sleep 99 & echo $! >pid").ends(0)
@@ -159,7 +176,8 @@ func TestCommandsShowBoundedOutputAndLeaveTheHostAlone(t *testing.T) {
 	r.must(syscall.Kill(pid, syscall.SIGKILL)) // it still runs
 
 	r.putFile("script", "#!/bin/sh -e\necho \"got $1\"\n#"+strings.Repeat("x", model.MaxScript-64))
-	r.expectMuster(0, 0, "run -q name:h* --batch 1 --script "+r.dir+"/script -- --word", "got --word", "3 of 3 hosts succeeded")
+	r.expectMuster(0, 0, "run -q name:h* --batch 1 --script "+r.dir+"/script -- --word",
+		"got --word", "3 of 3 hosts succeeded")
 	r.expectMuster(0, 3, "run -q name:h* --batch 1 -- false", "stopped", "1 failed, 2 pending")
 	if after := r.expectMuster(0, 0, "host list -o csv"); after != before {
 		t.Errorf("the hosts were\n%s\nand are\n%s", before, after)
@@ -188,7 +206,8 @@ func TestFirstInterruptCancelsAndSecondKills(t *testing.T) {
 		all = append(all, r.shell("h01", "echo >>begun; "+untilGo))
 	}
 	r.until("four commands to run, and one to wait", func() bool {
-		return len(r.fileOf("h01", "begun")) >= 4 && strings.Count(r.expectMuster(0, 0, "rollout list --state running -o name"), "\n") == 5
+		return len(r.fileOf("h01", "begun")) >= 4 &&
+			strings.Count(r.expectMuster(0, 0, "rollout list --state running -o name"), "\n") == 5
 	})
 	r.expectMuster(0, 0, "run h00 -- true") // the fifth had time to begin
 	if n := len(r.fileOf("h01", "begun")); n != 4 {
@@ -205,7 +224,8 @@ func TestOfflineHostsAreNamedAndNeverRunLate(t *testing.T) {
 	r := startSite(t, site.Config{Nodes: 1})
 	r.startHosts(2)
 	r.startHosts(1, "--allow", "patch,sessions")
-	r.expectMuster(0, 0, "run -q name:h* --dry-run -- true", "production/h02: would fail: the machine does not allow commands")
+	r.expectMuster(0, 0, "run -q name:h* --dry-run -- true",
+		"production/h02: would fail: the machine does not allow commands")
 	r.expectMuster(0, 3, "run h02 -- touch ran", "refused: the machine does not allow commands")
 
 	away := r.site.Agents[1]
@@ -217,11 +237,17 @@ func TestOfflineHostsAreNamedAndNeverRunLate(t *testing.T) {
 
 	r.must(away.Stop())
 	r.awaitMuster(0, "host list agent:offline", "h01")
-	r.expectMuster(0, 3, "run h00 h01 --expires 1s --wait -- touch expired", "production/h01: failed: not run: agent offline")
+	r.expectMuster(0, 3, "run h00 h01 --expires 1s --wait -- touch expired",
+		"production/h01: failed: not run: agent offline")
 	out := r.expectMuster(0, 4, "run h00 h01 -- touch joined", "production/h01: pending: agent offline")
 	r.must(away.Start())
 	r.expectMuster(0, 0, "rollout output --follow "+rolloutIn(out), "2 of 2 hosts succeeded")
-	for name, want := range map[string]bool{"h01/held": false, "h01/expired": false, "h01/joined": true, "h02/ran": false} {
+	for name, want := range map[string]bool{
+		"h01/held":    false,
+		"h01/expired": false,
+		"h01/joined":  true,
+		"h02/ran":     false,
+	} {
 		if _, err := os.Stat(r.dir + "/root-" + name); (err == nil) != want {
 			t.Errorf("%s: %v", name, err)
 		}
@@ -239,7 +265,8 @@ func TestRestoreRunsNoCommandAgain(t *testing.T) {
 	r.putFile("root-h01/go", "")
 	id := rolloutIn(p.ends(0))
 	r.muster("cluster", "snapshot", "restore", file, "--yes")
-	r.awaitMuster(0, "rollout output "+id, "production/h00: succeeded", "production/h01: failed: interrupted: the cluster was restored")
+	r.awaitMuster(0, "rollout output "+id, "production/h00: succeeded",
+		"production/h01: failed: interrupted: the cluster was restored")
 	r.expectMuster(0, 6, "rollout resume "+id)
 	r.expectMuster(0, 0, "run h00 h01 --wait -- true")
 	a := r.fileOf("h00", "lines")
@@ -257,10 +284,13 @@ func TestCommandRunsOnceWhileLeaderAndAgentsAreKilled(t *testing.T) {
 	leader, err := r.site.Leader(r.ctx)
 	r.must(err)
 	other := (leader + 1) % 3
-	p := r.begin(other, "run -q name:h* --wait --batch 50% --max-failures 50 -- sh -c", "echo line >>lines; test -e go || sleep 3")
+	p := r.begin(other, "run -q name:h* --wait --batch 50% --max-failures 50 -- sh -c",
+		"echo line >>lines; test -e go || sleep 3")
 	for i, from := range []int{0, hosts / 2} { // in each wave, once its first command has begun
 		wave := r.site.Agents[from : from+hosts/2]
-		r.until("a command to begin", func() bool { return r.fileOf(wave[0].Host, "lines")+r.fileOf(wave[1].Host, "lines") != "" })
+		r.until("a command to begin", func() bool {
+			return r.fileOf(wave[0].Host, "lines")+r.fileOf(wave[1].Host, "lines") != ""
+		})
 		if i == 0 {
 			r.site.Nodes[leader].Kill()
 		}
@@ -278,7 +308,8 @@ func TestCommandRunsOnceWhileLeaderAndAgentsAreKilled(t *testing.T) {
 		for _, host := range g.Hosts {
 			total++
 			lines := r.fileOf(filepath.Base(host), "lines")
-			if (lines != "line\n" && (lines != "" || g.State == model.RolloutSucceeded)) || (g.State != model.RolloutSucceeded && !strings.HasPrefix(g.Reason, "interrupted")) {
+			if (lines != "line\n" && (lines != "" || g.State == model.RolloutSucceeded)) ||
+				(g.State != model.RolloutSucceeded && !strings.HasPrefix(g.Reason, "interrupted")) {
 				t.Errorf("%s is %s (%s), and has %q", host, g.State, g.Reason, lines)
 			}
 		}

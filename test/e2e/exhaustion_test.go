@@ -40,8 +40,9 @@ const (
 	largeFailure    = `<#assign all = []><#list 1..30 as i><#assign all = all + [i?c?left_pad(1000000)]></#list>${missing}`
 )
 
-// TestOneAccountCannotExhaustANode lets one account send the most expensive requests of each kind without pauses: each kind alone, then all
-// at once. The node must stay under 1 GiB, and each change and event of another organization must arrive within a second.
+// TestOneAccountCannotExhaustANode lets one account send the most expensive requests of each kind without pauses: each
+// kind alone, then all at once. The node must stay under 1 GiB, and each change and event of another organization must
+// arrive within a second.
 func TestOneAccountCannotExhaustANode(t *testing.T) {
 	defaults := []string{"env", "-u", "GOGC", "-u", "GOMEMLIMIT"}
 	q := newQuiet(t, site.Config{Nodes: 1, Prefix: defaults, Args: []string{"--platform-allow", "local"}})
@@ -117,12 +118,20 @@ type exhauster struct {
 func newExhauster(r *rig) *exhauster {
 	r.hostileOrganization()
 	from := &net.Dialer{LocalAddr: &net.TCPAddr{IP: net.IPv4(127, 0, 0, 2)}}
-	e := &exhauster{rig: r, http: &http.Client{Transport: &http.Transport{DialContext: from.DialContext, MaxIdleConnsPerHost: 2000}}, seen: map[string]map[int]int{}}
+	e := &exhauster{
+		rig:  r,
+		http: &http.Client{Transport: &http.Transport{DialContext: from.DialContext, MaxIdleConnsPerHost: 2000}},
+		seen: map[string]map[int]int{},
+	}
 	form := "--B\r\nContent-Disposition: form-data; name=\"file\"\r\n\r\n" + largeFailure + "\r\n--B--\r\n"
 	platform := `{"name": "p", "driver": {"className": "com.guardis.cortex.server.driver.LibvirtDriver"},
 		"settings": [{"key": "libvirt.connectUrl", "value": "qemu:///system?socket=` + e.hypervisor() + `"}]}`
 	// Only an administrator of the site may name a socket.
-	r.call(client.Op{Name: "platforms.create", Params: map[string]string{"org": hostileOrg}, Body: json.RawMessage(platform)}, nil)
+	r.call(client.Op{
+		Name:   "platforms.create",
+		Params: map[string]string{"org": hostileOrg},
+		Body:   json.RawMessage(platform),
+	}, nil)
 	for _, step := range [][]string{
 		{"/account/_signin_code", "", spec.HeaderIdempotencyKey, usedKey},
 		{inHostile + "/applications/", webApp},
@@ -138,7 +147,11 @@ func newExhauster(r *rig) *exhauster {
 }
 
 func labelRule(name, pattern string, times int) string {
-	return string(model.ToJSON(model.Role{Name: name, Query: strings.Repeat(`{name matches "`+pattern+`"} `, times), Labels: model.Labels{"a": "b"}}))
+	return string(model.ToJSON(model.Role{
+		Name:   name,
+		Query:  strings.Repeat(`{name matches "`+pattern+`"} `, times),
+		Labels: model.Labels{"a": "b"},
+	}))
 }
 
 // hypervisor returns the socket of a daemon that sends all but the end of the largest packet.
@@ -166,7 +179,9 @@ func (e *exhauster) hypervisor() string {
 }
 
 // send returns the status 0 if there is no response.
-func (e *exhauster) send(ctx context.Context, method, path, body string, headers ...string) (status int, response []byte) {
+func (e *exhauster) send(
+	ctx context.Context, method, path, body string, headers ...string,
+) (status int, response []byte) {
 	req, err := http.NewRequestWithContext(ctx, method, e.site.Nodes[0].API()+path, strings.NewReader(body))
 	if err != nil {
 		return 0, nil
@@ -224,7 +239,8 @@ type attack struct {
 func (e *exhauster) attacks() []attack {
 	var bomb bytes.Buffer
 	zip := gzip.NewWriter(&bomb)
-	_, _ = io.WriteString(zip, `{"name": "", "description": "`+strings.Repeat("x", 4<<20-100)+`"}`) // a buffer does not fail
+	// A buffer does not fail.
+	_, _ = io.WriteString(zip, `{"name": "", "description": "`+strings.Repeat("x", 4<<20-100)+`"}`)
 	_ = zip.Close()
 	request := func(method, path, body string, headers ...string) func(context.Context) int {
 		return func(ctx context.Context) int {
@@ -236,13 +252,17 @@ func (e *exhauster) attacks() []attack {
 	design := `{"designs": [{"name": "d", "views": {"v": {"map": "(function() { for (;;); })()"}}}]}`
 	return []attack{
 		{"large regular expressions", 40, 400, request("GET", inHostile+"/hosts/?q="+selector, "")},
-		{"slow label rules", 4, 400, request("POST", inHostile+"/roles/", labelRule("slow", "(?i)"+strings.Repeat("[B-\U0001e942]", 120), 4))},
+		{"slow label rules", 4, 400,
+			request("POST", inHostile+"/roles/", labelRule("slow", "(?i)"+strings.Repeat("[B-\U0001e942]", 120), 4))},
 		{"writes that evaluate the rules", 4, 200, request("PUT", hostileHost, `{"description": "RANDOM"}`)},
 		{usesOfLinks, 1, 400, e.useLink},
 		{listsOfPlatform, 250, 100, request("GET", inHostile+"/platforms/p/machines", "")},
-		{"designs with a used key", 4, 422, request("PUT", "/organizations/none/inventory/designs/", design, spec.HeaderIdempotencyKey, usedKey)},
-		{"gzip with a used key", 400, 422, request("POST", "/organizations/none/applications/", bomb.String(), "Content-Encoding", "gzip", spec.HeaderIdempotencyKey, usedKey)},
-		{"gzip with rights", 400, 400, request("POST", inHostile+"/applications/", bomb.String(), "Content-Encoding", "gzip")},
+		{"designs with a used key", 4, 422,
+			request("PUT", "/organizations/none/inventory/designs/", design, spec.HeaderIdempotencyKey, usedKey)},
+		{"gzip with a used key", 400, 422, request("POST", "/organizations/none/applications/", bomb.String(),
+			"Content-Encoding", "gzip", spec.HeaderIdempotencyKey, usedKey)},
+		{"gzip with rights", 400, 400,
+			request("POST", inHostile+"/applications/", bomb.String(), "Content-Encoding", "gzip")},
 	}
 }
 
@@ -252,7 +272,8 @@ func (e *exhauster) run() {
 	for _, a := range all {
 		start := time.Now()
 		e.repeat(aloneFor, a)
-		e.t.Logf("after %s of %s: %d MiB", time.Since(start).Round(time.Second), a.what, resident(e.t, e.site.Nodes[0].Pid())>>20)
+		e.t.Logf("after %s of %s: %d MiB",
+			time.Since(start).Round(time.Second), a.what, resident(e.t, e.site.Nodes[0].Pid())>>20)
 	}
 	e.repeat(togetherFor, all...)
 	e.mu.Lock()
@@ -282,11 +303,12 @@ func (e *exhauster) repeat(least time.Duration, attacks ...attack) {
 	}
 	start := time.Now()
 	first := attacks[0]
-	err := poll.Wait(ctx, fmt.Sprintf("%s to get the status %d", first.what, first.status), limit, func(context.Context) (bool, error) {
-		e.mu.Lock()
-		defer e.mu.Unlock()
-		return e.seen[first.what][first.status] > 0 && time.Since(start) > least, nil
-	})
+	err := poll.Wait(ctx, fmt.Sprintf("%s to get the status %d", first.what, first.status),
+		limit, func(context.Context) (bool, error) {
+			e.mu.Lock()
+			defer e.mu.Unlock()
+			return e.seen[first.what][first.status] > 0 && time.Since(start) > least, nil
+		})
 	if err != nil {
 		e.t.Error(err)
 	}

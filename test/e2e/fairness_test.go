@@ -21,8 +21,8 @@ import (
 )
 
 const (
-	// latencyFloor is what a quiet latency counts at least. Quiet ones are some 20 ms, and on a busy processor each of the processes that
-	// take part waits longer than that until it runs. Without fairness the latencies are tens of seconds.
+	// latencyFloor is what a quiet latency counts at least. Quiet ones are some 20 ms, and on a busy processor each of the
+	// processes that take part waits longer than that until it runs. Without fairness the latencies are tens of seconds.
 	latencyFloor = 200 * time.Millisecond
 	// mostResident is what a node may take in memory: about twice what it uses at once, since GOGC is 100 in this test.
 	mostResident = 800 << 20
@@ -42,13 +42,14 @@ type quiet struct {
 	users  int
 }
 
-// TestHostileOrganizationDelaysNoOther measures how long the changes, events and logins of an organization take, first on a quiet cluster of
-// three nodes, and then while another organization attacks with everything that it has: an agent that floods the bus, an enrollment token,
-// renderings and lists, webhooks whose receivers hang, and wrong passwords (see hostile_test.go).
+// TestHostileOrganizationDelaysNoOther measures how long the changes, events and logins of an organization take, first
+// on a quiet cluster of three nodes, and then while another organization attacks with everything that it has: an agent
+// that floods the bus, an enrollment token, renderings and lists, webhooks whose receivers hang, and wrong passwords
+// (see hostile_test.go).
 //
-// The attackers are one process with the lowest priority, and each pauses between its requests: there are always more requests than may run,
-// but not so many that answering them takes all processors, which the three nodes share in this test. The test is about the turns that
-// Muster gives, not about those of the kernel.
+// The attackers are one process with the lowest priority, and each pauses between its requests: there are always more
+// requests than may run, but not so many that answering them takes all processors, which the three nodes share in this
+// test. The test is about the turns that Muster gives, not about those of the kernel.
 func TestHostileOrganizationDelaysNoOther(t *testing.T) {
 	q := newQuiet(t, site.Config{Prefix: []string{"env", "GOGC=100"}})
 	before := q.measure()
@@ -61,7 +62,8 @@ func TestHostileOrganizationDelaysNoOther(t *testing.T) {
 	for what, old := range before {
 		t.Logf("%s: %s quiet, %s under attack", what, old.Round(time.Millisecond), during[what].Round(time.Millisecond))
 		if most := 3 * max(old, latencyFloor); during[what] > most {
-			t.Errorf("%s: %s under attack, and %s on a quiet cluster", what, during[what].Round(time.Millisecond), old.Round(time.Millisecond))
+			t.Errorf("%s: %s under attack, and %s on a quiet cluster",
+				what, during[what].Round(time.Millisecond), old.Round(time.Millisecond))
 		}
 	}
 	for _, n := range q.site.Nodes {
@@ -81,11 +83,17 @@ func newQuiet(t *testing.T, cfg site.Config) *quiet {
 	if err != nil {
 		t.Fatal(err)
 	}
-	receiver := &http.Server{Handler: http.HandlerFunc(func(http.ResponseWriter, *http.Request) { q.events <- struct{}{} })}
+	receiver := &http.Server{
+		Handler: http.HandlerFunc(func(http.ResponseWriter, *http.Request) { q.events <- struct{}{} }),
+	}
 	go func() { _ = receiver.Serve(ln) }()
 	t.Cleanup(func() { _ = receiver.Close() })
 	q.application(json.RawMessage(webApp), map[string]string{"conf": "port ${port}\n"})
-	if _, err := q.site.StartAgent(site.AgentConfig{Host: "web1", TokenFile: q.enrollToken(1), Root: q.dir + "/web1/root"}); err != nil {
+	if _, err := q.site.StartAgent(site.AgentConfig{
+		Host:      "web1",
+		TokenFile: q.enrollToken(1),
+		Root:      q.dir + "/web1/root",
+	}); err != nil {
 		t.Fatal(err)
 	}
 	q.waitState("web1", model.HostReady)
@@ -97,9 +105,19 @@ func newQuiet(t *testing.T, cfg site.Config) *quiet {
 // webhook creates a webhook that gets events at a port of this machine.
 func (r *rig) webhook(org map[string]string, name string, port int, events string) {
 	r.t.Helper()
-	r.call(client.Op{Name: "webhooks.create", Params: org, Body: map[string]any{
-		"name": name, "protocol": "HTTP", "serverName": "127.0.0.1", "port": port, "path": "/", "method": "POST", "events": []string{events},
-	}}, nil)
+	r.call(client.Op{
+		Name:   "webhooks.create",
+		Params: org,
+		Body: map[string]any{
+			"name":       name,
+			"protocol":   "HTTP",
+			"serverName": "127.0.0.1",
+			"port":       port,
+			"path":       "/",
+			"method":     "POST",
+			"events":     []string{events},
+		},
+	}, nil)
 }
 
 // measure returns the medians of several rounds, by what was measured.
@@ -143,7 +161,11 @@ func (q *quiet) settingOp() string {
 
 func (q *quiet) login(name string) {
 	q.t.Helper()
-	c, err := client.New(client.Config{URL: q.site.Nodes[q.users%len(q.site.Nodes)].API(), User: name, Password: name + "-password"})
+	c, err := client.New(client.Config{
+		URL:      q.site.Nodes[q.users%len(q.site.Nodes)].API(),
+		User:     name,
+		Password: name + "-password",
+	})
 	if err == nil {
 		err = c.Call(q.ctx, client.Op{Name: "account.verify"}, nil)
 	}
@@ -160,11 +182,19 @@ func (r *rig) hostileOrganization() map[string]string {
 	r.call(client.Op{Name: "environments.create", Params: org, Body: map[string]string{"name": "e"}}, nil)
 	r.call(client.Op{Name: "hosts.create", Params: org, Body: map[string]string{"name": "h"}}, nil)
 	r.call(client.Op{Name: "users.create", Body: map[string]string{"username": hostileUser, "password": hostilePass}}, nil)
-	r.call(client.Op{Name: "groups.update", Params: org, Body: map[string]any{"users": []any{map[string]string{"username": hostileUser}, map[string]string{"username": "admin"}}}}, nil)
+	r.call(client.Op{
+		Name:   "groups.update",
+		Params: org,
+		Body: map[string]any{"users": []any{
+			map[string]string{"username": hostileUser},
+			map[string]string{"username": "admin"},
+		}},
+	}, nil)
 	return org
 }
 
-// attack creates the hostile organization and starts its process. The returned function ends it, and checks that each attack took place.
+// attack creates the hostile organization and starts its process. The returned function ends it, and checks that each
+// attack took place.
 func (q *quiet) attack() (stop func()) {
 	q.t.Helper()
 	org := q.hostileOrganization()
@@ -199,7 +229,10 @@ func (q *quiet) attack() (stop func()) {
 	if err1 != nil || err2 != nil || cmd.Start() != nil {
 		q.t.Fatal("the attackers do not start", err1, err2)
 	}
-	q.t.Cleanup(func() { _ = cmd.Process.Kill(); _ = cmd.Wait() })
+	q.t.Cleanup(func() {
+		_ = cmd.Process.Kill()
+		_ = cmd.Wait()
+	})
 	if _, err := out.Read(make([]byte, 1)); err != nil { // written when all attacks run
 		q.t.Fatal("the attackers ended: ", err)
 	}

@@ -24,12 +24,16 @@ func TestScheduledRequestRunsOnceWhenTheLeaderIsKilled(t *testing.T) {
 	cl, err := r.site.Client(leader)
 	r.must(err)
 	var stored *client.StoredError
-	for lead := 3 * time.Second; stored == nil; lead *= 2 { // on a slow machine the time may have passed when the request arrives
+	// On a slow machine the time may have passed when the request arrives.
+	for lead := 3 * time.Second; stored == nil; lead *= 2 {
 		err := cl.Call(r.ctx, client.Op{
-			Name: "hosts.run", Params: r.params("host", "h00"), Body: model.HostCommand{Argv: []string{"sh", "-c", "echo ran >>log"}},
-			Query: map[string][]string{"at": {time.Now().Add(lead).Format(time.RFC3339)}},
+			Name:   "hosts.run",
+			Params: r.params("host", "h00"),
+			Body:   model.HostCommand{Argv: []string{"sh", "-c", "echo ran >>log"}},
+			Query:  map[string][]string{"at": {time.Now().Add(lead).Format(time.RFC3339)}},
 		}, nil)
-		if !errors.As(err, &stored) && ((model.CodeOf(err) != model.Invalid && model.CodeOf(err) != model.Unavailable) || lead > time.Minute) {
+		if !errors.As(err, &stored) &&
+			((model.CodeOf(err) != model.Invalid && model.CodeOf(err) != model.Unavailable) || lead > time.Minute) {
 			t.Fatalf("the request was not stored: %v", err)
 		}
 	}
@@ -46,7 +50,9 @@ func TestScheduledRequestRunsOnceWhenTheLeaderIsKilled(t *testing.T) {
 			t.Fatalf("the request has ended with %+v", req)
 		}
 		r.call(client.Op{Name: "rollouts.list", Params: r.params()}, &rollouts)
-		return slices.ContainsFunc(rollouts.Items, func(ro model.Rollout) bool { return ro.ID == req.Rollout && ro.State == model.RolloutSucceeded })
+		return slices.ContainsFunc(rollouts.Items, func(ro model.Rollout) bool {
+			return ro.ID == req.Rollout && ro.State == model.RolloutSucceeded
+		})
 	})
 	runs := slices.DeleteFunc(rollouts.Items, func(ro model.Rollout) bool { return ro.Request != req.ID })
 	if log := r.fileOf("h00", "log"); log != "ran\n" || len(runs) != 1 {

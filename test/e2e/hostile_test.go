@@ -50,7 +50,8 @@ type hostile struct {
 	done map[string]*atomic.Int64 // by attack: how often it took place
 }
 
-// attackAll attacks until the standard input ends. It writes a byte once all attacks take place, and a report at the end.
+// attackAll attacks until the standard input ends. It writes a byte once all attacks take place, and a report at the
+// end.
 func attackAll(text string) error {
 	ctx, cancel := context.WithCancel(context.Background())
 	defer cancel()
@@ -60,7 +61,10 @@ func attackAll(text string) error {
 	}
 	// The attackers have an address of their own, as in reality.
 	from := &net.Dialer{LocalAddr: &net.TCPAddr{IP: net.IPv4(127, 0, 0, 2)}}
-	h.http = &http.Client{Timeout: time.Minute, Transport: &http.Transport{DialContext: from.DialContext, MaxIdleConnsPerHost: 200}}
+	h.http = &http.Client{
+		Timeout:   time.Minute,
+		Transport: &http.Transport{DialContext: from.DialContext, MaxIdleConnsPerHost: 200},
+	}
 	state, err := agent.OpenState(filepath.Join(h.Dir, "state"))
 	if err != nil {
 		return err
@@ -70,7 +74,12 @@ func attackAll(text string) error {
 	if err != nil {
 		return err
 	}
-	if err := agent.Enroll(ctx, state, agent.EnrollOptions{Log: slog.New(slog.DiscardHandler), URLs: h.Buses, Token: token, Name: "bad"}); err != nil {
+	if err := agent.Enroll(ctx, state, agent.EnrollOptions{
+		Log:   slog.New(slog.DiscardHandler),
+		URLs:  h.Buses,
+		Token: token,
+		Name:  "bad",
+	}); err != nil {
 		return err
 	}
 	h.floodAsAgent(ctx, state)
@@ -122,7 +131,9 @@ func (h *hostile) repeat(ctx context.Context, n int, what string, attack func(i 
 // dial opens a session at one of the brokers.
 func (h *hostile) dial(ctx context.Context, i int, login func() (string, string, error)) (*bus.Session, error) {
 	c, err := bus.New(bus.Config{
-		URLs: []string{h.Buses[i%len(h.Buses)]}, TLS: &tls.Config{InsecureSkipVerify: true}, Login: func(context.Context) (string, string, error) { return login() },
+		URLs:  []string{h.Buses[i%len(h.Buses)]},
+		TLS:   &tls.Config{InsecureSkipVerify: true},
+		Login: func(context.Context) (string, string, error) { return login() },
 	})
 	if err != nil {
 		return nil, err
@@ -143,7 +154,12 @@ func (h *hostile) floodAsAgent(ctx context.Context, s *agent.State) {
 		"heartbeats":     func() (bus.Topic, []byte) { return bus.TopicPresence, beat },
 		"alerts": func() (bus.Topic, []byte) {
 			n := sequence.Add(1)
-			b, _ := keys.Seal(wire.KindAlert, wire.Alert{Sequence: n, Collection: "files", Resource: fmt.Sprint("/", n), At: time.Now()})
+			b, _ := keys.Seal(wire.KindAlert, wire.Alert{
+				Sequence:   n,
+				Collection: "files",
+				Resource:   fmt.Sprint("/", n),
+				At:         time.Now(),
+			})
 			return bus.TopicAlert, b
 		},
 	} {
@@ -171,7 +187,8 @@ func (h *hostile) floodAsAgent(ctx context.Context, s *agent.State) {
 	}
 }
 
-// useToken logs in with the enrollment token, declares queues for machines that do not exist, and keeps the connections.
+// useToken logs in with the enrollment token, declares queues for machines that do not exist, and keeps the
+// connections.
 func (h *hostile) useToken(ctx context.Context, token wire.EnrollToken) {
 	user := bus.EnrollUser(token.ID)
 	h.repeat(ctx, 4, "connections and queues of a token", func(i int) error {
@@ -193,7 +210,9 @@ func (h *hostile) useToken(ctx context.Context, token wire.EnrollToken) {
 }
 
 // request sends a request and reads the response. A refusal is a response, too.
-func (h *hostile) request(ctx context.Context, i int, method, path, body, user, password string, header ...string) error {
+func (h *hostile) request(
+	ctx context.Context, i int, method, path, body, user, password string, header ...string,
+) error {
 	req, err := http.NewRequestWithContext(ctx, method, h.APIs[i%len(h.APIs)]+path, strings.NewReader(body))
 	if err != nil {
 		return err
@@ -211,9 +230,12 @@ func (h *hostile) request(ctx context.Context, i int, method, path, body, user, 
 	return err
 }
 
-// read renders templates that take as much as the engine allows, at one node since all share the test's processors, plans changes, lists, and follows events.
+// read renders templates that take as much as the engine allows, at one node since all share the test's processors,
+// plans changes, lists, and follows events.
 func (h *hostile) read(ctx context.Context) {
-	preview, _ := json.Marshal(map[string]string{"template": "<#assign s = ''?left_pad(500000, 'abc')><#assign l = []><#list 1..1000000 as x><#assign l = [l, s + x]></#list>"})
+	preview, _ := json.Marshal(map[string]string{
+		"template": "<#assign s = ''?left_pad(500000, 'abc')><#assign l = []><#list 1..1000000 as x><#assign l = [l, s + x]></#list>",
+	})
 	host := "/organizations/" + hostileOrg + "/environments/e/hosts/h"
 	h.repeat(ctx, 30, "previews", func(int) error {
 		return h.request(ctx, 0, http.MethodPost, host+"/_preview", string(preview), hostileUser, hostilePass)
@@ -227,7 +249,8 @@ func (h *hostile) read(ctx context.Context) {
 	h.repeat(ctx, 50, "event streams", func(i int) error {
 		ctx, cancel := context.WithTimeout(ctx, 5*time.Second)
 		defer cancel()
-		err := h.request(ctx, i, http.MethodGet, "/organizations/"+hostileOrg+"/events/", "", hostileUser, hostilePass, "Accept", "text/event-stream")
+		err := h.request(ctx, i, http.MethodGet, "/organizations/"+hostileOrg+"/events/", "", hostileUser,
+			hostilePass, "Accept", "text/event-stream")
 		if errors.Is(err, context.DeadlineExceeded) {
 			return nil
 		}
@@ -239,14 +262,16 @@ func (h *hostile) read(ctx context.Context) {
 func (h *hostile) changeMuch(ctx context.Context) {
 	var n atomic.Int64
 	h.repeat(ctx, 4, "changes with events", func(i int) error {
-		return h.request(ctx, i, http.MethodPut, "/organizations/"+hostileOrg+"/environments/e", fmt.Sprintf(`{"description": "%d"}`, n.Add(1)), hostileUser, hostilePass)
+		return h.request(ctx, i, http.MethodPut, "/organizations/"+hostileOrg+"/environments/e",
+			fmt.Sprintf(`{"description": "%d"}`, n.Add(1)), hostileUser, hostilePass)
 	})
 }
 
 // guess tries passwords of the administrator, and of accounts that do not exist.
 func (h *hostile) guess(ctx context.Context) {
 	h.repeat(ctx, 100, "wrong passwords", func(i int) error {
-		return h.request(ctx, i, http.MethodGet, "/organizations/", "", []string{"admin", fmt.Sprint("guest", i)}[i%2], rand.Text())
+		return h.request(ctx, i, http.MethodGet, "/organizations/", "",
+			[]string{"admin", fmt.Sprint("guest", i)}[i%2], rand.Text())
 	})
 }
 

@@ -91,7 +91,8 @@ func TestCommandsSayWhatHappensToAnExistingMachine(t *testing.T) {
 	r.run("machine start web1 --wait")
 	says(r.virsh("qemu", "dumpxml web1"), ">49152</memory>")
 
-	r.virsh("qemu", "vol-create-as default clone 1M --format qcow2 --backing-vol-format qcow2 --backing-vol "+filepath.Base(r.inPool("*.disk")[0]))
+	r.virsh("qemu", "vol-create-as default clone 1M --format qcow2 --backing-vol-format qcow2 --backing-vol "+
+		filepath.Base(r.inPool("*.disk")[0]))
 	r.refused("machine destroy web1", "in use by the volume")
 	r.waitInstance("web1", "RUNNING")
 }

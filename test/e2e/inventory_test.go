@@ -24,7 +24,8 @@ func (r *rig) musterEnvironment(node int) []string {
 	}
 }
 
-// tryMuster runs a command line against a node. It fails unless the exit status is as given and the output has all wanted strings.
+// tryMuster runs a command line against a node. It fails unless the exit status is as given and the output has all
+// wanted strings.
 func (r *rig) tryMuster(node, status int, line string, wanted ...string) (string, error) {
 	ctx, cancel := context.WithTimeout(r.ctx, 2*limit)
 	defer cancel()
@@ -81,8 +82,11 @@ func (r *rig) putFile(name, text string) {
 func (r *rig) startWithPlugins(host, pluginDir string) *site.Agent {
 	r.t.Helper()
 	a, err := r.site.StartAgent(site.AgentConfig{
-		Host: host, TokenFile: r.enrollToken(1), Root: filepath.Join(r.dir, "root-"+host),
-		Prefix: []string{"env", "PATH=" + r.dir + "/bin:" + os.Getenv("PATH")}, Args: []string{"--plugin-dir", pluginDir},
+		Host:      host,
+		TokenFile: r.enrollToken(1),
+		Root:      filepath.Join(r.dir, "root-"+host),
+		Prefix:    []string{"env", "PATH=" + r.dir + "/bin:" + os.Getenv("PATH")},
+		Args:      []string{"--plugin-dir", pluginDir},
 	})
 	if err != nil {
 		r.t.Fatal(err)
@@ -91,7 +95,8 @@ func (r *rig) startWithPlugins(host, pluginDir string) *site.Agent {
 	return a
 }
 
-// TestVogelerSession follows Vogeler's README with its published plugin files. Scripts stand in for Facter, Ohai and rpm.
+// TestVogelerSession follows Vogeler's README with its published plugin files. Scripts stand in for Facter, Ohai and
+// rpm.
 func TestVogelerSession(t *testing.T) {
 	t.Parallel()
 	published, on := testenv.Shared(t, "vogeler-plugins")
@@ -117,7 +122,8 @@ func TestVogelerSession(t *testing.T) {
 	r.expectMuster(0, 0, "inventory run rpm -q document.ohai.cpu.total:2 -o csv", "bash-5.1")
 
 	const views = "_design/system_records/views/"
-	r.putFile(views+"by_name/map.js", "function(doc) {\n  if (doc.doc_type == 'SystemRecord') emit(doc.system_name, doc.system_packages);\n}\n")
+	r.putFile(views+"by_name/map.js",
+		"function(doc) {\n  if (doc.doc_type == 'SystemRecord') emit(doc.system_name, doc.system_packages);\n}\n")
 	r.putFile(views+"kernels/map.js", "function(doc) { emit(doc.facter.kernel, 1); }\n")
 	r.putFile(views+"kernels/reduce.js", "function(keys, values) { return sum(values); }\n")
 	r.expectMuster(0, 0, "inventory view load "+r.dir+"/_design", "system_records/kernels")
@@ -129,14 +135,16 @@ func TestVogelerSession(t *testing.T) {
 func TestOfflineHostAnswersToNextLeader(t *testing.T) {
 	t.Parallel()
 	r := startSite(t, site.Config{Nodes: 3})
-	r.putFile("plugins/large.cfg", "[large]\nname = large\nresult_format = output\ncommand = sh -c 'head -c 1000000 /dev/urandom | base64'\n")
+	r.putFile("plugins/large.cfg",
+		"[large]\nname = large\nresult_format = output\ncommand = sh -c 'head -c 1000000 /dev/urandom | base64'\n")
 	a := r.startWithPlugins("away", r.dir+"/plugins")
 	r.awaitMuster(0, "inventory fact list kernelName", "linux")
 	if err := a.Stop(); err != nil {
 		t.Fatal(err)
 	}
 	r.awaitMuster(0, "host list agent:offline", "away")
-	id := regexp.MustCompile(`inventory runs show (\w+)`).FindStringSubmatch(r.expectMuster(0, 0, "inventory run large -n all", "1 offline", "/away"))[1]
+	id := regexp.MustCompile(`inventory runs show (\w+)`).
+		FindStringSubmatch(r.expectMuster(0, 0, "inventory run large -n all", "1 offline", "/away"))[1]
 	if err := r.site.WaitVoters(r.ctx, 3); err != nil {
 		t.Fatal(err)
 	}

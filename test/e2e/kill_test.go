@@ -30,14 +30,22 @@ func killApplication() (json.RawMessage, map[string]string) {
 	texts := map[string]string{}
 	for i := range scripts {
 		name := fmt.Sprintf("s%d.sh", i)
-		files = append(files, m{"name": name, "path": "/opt/" + name, "mode": "755", "template": m{"name": name, "delimiter": m{"start": "${", "end": "}"}}})
-		do = append(do, m{"action": "update", "resource": "file://" + name}, m{"action": "execute", "resource": "file://" + name})
+		files = append(files, m{
+			"name":     name,
+			"path":     "/opt/" + name,
+			"mode":     "755",
+			"template": m{"name": name, "delimiter": m{"start": "${", "end": "}"}},
+		})
+		do = append(do, m{"action": "update", "resource": "file://" + name},
+			m{"action": "execute", "resource": "file://" + name})
 		texts[name] = fmt.Sprintf("#!/bin/sh\necho ${round} %d >> lines\n", i)
 	}
 	b, _ := json.Marshal(m{
-		"name": "lines", "files": files, "directories": []m{{"name": "opt", "path": "/opt", "mode": "755"}},
-		"parameters": []m{{"name": "Round", "key": "round", "schema": m{"type": "string"}, "value": "none"}},
-		"handlers":   []m{{"name": "round", "on": []string{"round"}, "do": do}},
+		"name":        "lines",
+		"files":       files,
+		"directories": []m{{"name": "opt", "path": "/opt", "mode": "755"}},
+		"parameters":  []m{{"name": "Round", "key": "round", "schema": m{"type": "string"}, "value": "none"}},
+		"handlers":    []m{{"name": "round", "on": []string{"round"}, "do": do}},
 	})
 	return b, texts
 }
@@ -147,7 +155,11 @@ func (r *killRig) runTrial(victim string, i int, find func() func() func()) int 
 			break // the last step was interrupted after it had run: nothing to retry
 		}
 		q := url.Values{"skip_interrupted": {strconv.FormatBool(ran)}}
-		r.call(client.Op{Name: "host.changes.retry", Params: r.params("host", "victim", "num", strconv.Itoa(last.OrderNum)), Query: q}, nil)
+		r.call(client.Op{
+			Name:   "host.changes.retry",
+			Params: r.params("host", "victim", "num", strconv.Itoa(last.OrderNum)),
+			Query:  q,
+		}, nil)
 	}
 	restart()
 	r.check(r.round)

@@ -35,7 +35,8 @@ const (
 	lbHost = "lb1"
 	lbConf = "/etc/nginx/nginx.conf"
 	// lbAgent is the systemd unit of the agent in the guest.
-	lbAgent = "[Unit]\nWants=network-online.target\n[Service]\nExecStart=/usr/local/bin/muster-agent run --token-file /etc/muster-token --name " + lbHost +
+	lbAgent = "[Unit]\nWants=network-online.target\n[Service]\nExecStart=/usr/local/bin/muster-agent run --token-file " +
+		"/etc/muster-token --name " + lbHost +
 		"%s\nRestart=on-failure\n[Install]\nWantedBy=multi-user.target\n"
 	// driftLimit bounds the time until drift is reported. Only the fastest of several tries counts, since the
 	// machine may be busy.
@@ -88,17 +89,27 @@ func rabbitMQ(t *testing.T, n *guest.Network, cfg site.Config) (*rig, string) {
 	cfg.BusPasswordFile = rabbittest.PasswordFile(t)
 	r := startSite(t, cfg)
 	b := rabbittest.StartAt(t, rabbittest.Options{
-		Host: n.Address, Port: ports[0], Prefix: cfg.Prefix, Auth: "http://" + r.site.Nodes[0].Admin + "/bus/auth",
+		Host:   n.Address,
+		Port:   ports[0],
+		Prefix: cfg.Prefix,
+		Auth:   "http://" + r.site.Nodes[0].Admin + "/bus/auth",
 	})
 	return r, " --bus " + b.AgentURL
 }
 
-func loadBalancer(t *testing.T, app string, debs *guest.Repo, start func(*testing.T, *guest.Network, site.Config) (*rig, string)) {
+func loadBalancer(
+	t *testing.T,
+	app string,
+	debs *guest.Repo,
+	start func(*testing.T, *guest.Network, site.Config) (*rig, string),
+) {
 	at := time.Now()
 	n := guest.NewNetwork(t)
 	base, flags := start(t, n, site.Config{
-		Nodes: 3, Host: n.Address, Prefix: []string{"ip", "netns", "exec", n.Name},
-		Dial: func(_ context.Context, _, address string) (net.Conn, error) { return n.Dial(address) },
+		Nodes:  3,
+		Host:   n.Address,
+		Prefix: []string{"ip", "netns", "exec", n.Name},
+		Dial:   func(_ context.Context, _, address string) (net.Conn, error) { return n.Dial(address) },
 	})
 	r := &lbRig{rig: base, net: n}
 	t.Logf("%-30s %6.2f s", "nodes and bus", time.Since(at).Seconds())
@@ -201,17 +212,27 @@ func (r *lbRig) importLB(dir string) {
 	}
 	r.application(doc, map[string]string{"nginx.conf": string(text)})
 	var got []byte
-	r.call(client.Op{Name: "files.content.show", Level: "application", Params: r.params("app", lbApp, "file", "nginx.conf")}, &got)
+	r.call(client.Op{
+		Name:  "files.content.show",
+		Level: "application",
+		Params: r.params("app",
+			lbApp, "file", "nginx.conf"),
+	}, &got)
 	if !bytes.Equal(got, text) {
 		r.t.Fatalf("the template was changed:\n%s", got)
 	}
 }
 
 func (r *lbRig) installLB(dir, upstream string) {
-	r.application(json.RawMessage(`{"name": "nginx-user", "users": [{"name": "nginx", "system": true, "home": "/nonexistent", "shell": "/usr/sbin/nologin"}]}`), nil)
+	r.application(
+		json.RawMessage(
+			`{"name": "nginx-user", "users": [{"name": "nginx", "system": true, "home": "/nonexistent", "shell": "/usr/sbin/nologin"}]}`), nil)
 	r.importLB(dir)
 	r.install(lbHost, "nginx-user")
-	body := map[string]any{"application": lbApp, "settings": []any{map[string]any{"key": "upstream", "value": []string{upstream}}}}
+	body := map[string]any{
+		"application": lbApp,
+		"settings":    []any{map[string]any{"key": "upstream", "value": []string{upstream}}},
+	}
 	r.call(client.Op{Name: "host.applications.create", Params: r.params("host", lbHost), Body: body}, nil)
 	changes := r.waitForChanges(lbHost)
 	if c := changes[len(changes)-1]; c.Failed() {
@@ -235,8 +256,13 @@ func (r *lbRig) installLB(dir, upstream string) {
 
 // get sends a request to nginx from inside the guest.
 func (r *lbRig) get() (string, error) {
-	c := &http.Client{Timeout: 5 * time.Second, Transport: &http.Transport{DisableKeepAlives: true,
-		DialContext: func(context.Context, string, string) (net.Conn, error) { return r.guest.Dial("127.0.0.1:80") }}}
+	c := &http.Client{
+		Timeout: 5 * time.Second,
+		Transport: &http.Transport{
+			DisableKeepAlives: true,
+			DialContext:       func(context.Context, string, string) (net.Conn, error) { return r.guest.Dial("127.0.0.1:80") },
+		},
+	}
 	resp, err := c.Get("http://" + lbHost + "/")
 	if err != nil {
 		return "", err
@@ -266,7 +292,8 @@ func (r *lbRig) checkInboundBlocked() {
 // property returns a time property of nginx's unit, in µs since 1970.
 func (r *lbRig) property(name string) int64 {
 	r.t.Helper()
-	out := r.guest.MustRun(r.t, "busctl", "get-property", "org.freedesktop.systemd1", "/org/freedesktop/systemd1/unit/nginx_2eservice", "org.freedesktop.systemd1.Unit", name)
+	out := r.guest.MustRun(r.t, "busctl", "get-property", "org.freedesktop.systemd1",
+		"/org/freedesktop/systemd1/unit/nginx_2eservice", "org.freedesktop.systemd1.Unit", name)
 	n, err := strconv.ParseInt(strings.TrimSpace(strings.TrimPrefix(out, "t ")), 10, 64)
 	if err != nil {
 		r.t.Fatal(err)
@@ -298,7 +325,8 @@ func (r *lbRig) changeUpstream(upstream string) {
 	before := r.waitForChanges(lbHost)
 	starts := r.starts()
 	at := time.Now()
-	r.set("context", "settings.update", r.params("host", lbHost, "app", lbApp, "key", "upstream"), "upstream", []string{upstream})
+	r.set("context", "settings.update", r.params("host", lbHost, "app", lbApp, "key", "upstream"),
+		"upstream", []string{upstream})
 	after := r.waitForChanges(lbHost)
 	r.t.Logf("the change of upstream took %s", time.Since(at).Round(time.Millisecond))
 	if len(after) != len(before)+1 {
@@ -316,7 +344,8 @@ func (r *lbRig) changeUpstream(upstream string) {
 	written := r.modified()
 	started := r.activeSince()
 	if written > started || written < at.UnixMicro() {
-		r.t.Errorf("the setting changed at %d, the file was written at %d, nginx started at %d", at.UnixMicro(), written, started)
+		r.t.Errorf("the setting changed at %d, the file was written at %d, nginx started at %d",
+			at.UnixMicro(), written, started)
 	}
 	if n := r.starts() - starts; n != 1 {
 		r.t.Errorf("nginx was started %d times, expected once", n)
@@ -425,7 +454,10 @@ func (r *lbRig) fileDrifts() {
 
 // switchService disables and enables the service.
 func (r *lbRig) switchService() {
-	for _, s := range []struct{ verb, boot, now string }{{"disable", "disabled", "inactive"}, {"enable", "enabled", "active"}} {
+	for _, s := range []struct{ verb, boot, now string }{
+		{"disable", "disabled", "inactive"},
+		{"enable", "enabled", "active"},
+	} {
 		r.runLiveAction("host.applications.services."+s.verb, "svc", "nginx")
 		boot, _ := r.guest.Run("systemctl", "is-enabled", "nginx")
 		now, _ := r.guest.Run("systemctl", "is-active", "nginx")
@@ -440,11 +472,17 @@ func (r *lbRig) switchService() {
 // names the cause, and change nothing else.
 func (r *lbRig) badResources() {
 	for _, c := range []struct{ name, doc, want string }{
-		{"no-package", `{"name": "no-package", "packages": [{"name": "there-is-no-such-package"}]}`, "there-is-no-such-package"},
-		{"no-owner", `{"name": "no-owner", "files": [{"name": "f", "path": "/etc/no-owner", "owner": "no-such-user", "mode": "644", "template": {"name": "f", "delimiter": {"start": "${", "end": "}"}}}]}`, "no-such-user"},
+		{"no-package", `{"name": "no-package", "packages": [{"name": "there-is-no-such-package"}]}`,
+			"there-is-no-such-package"},
+		{"no-owner",
+			`{"name": "no-owner", "files": [{"name": "f", "path": "/etc/no-owner", "owner": "no-such-user", "mode": "644", "template": {"name": "f", "delimiter": {"start": "${", "end": "}"}}}]}`, "no-such-user"},
 	} {
 		r.application(json.RawMessage(c.doc), nil)
-		r.call(client.Op{Name: "host.applications.create", Params: r.params("host", lbHost), Body: map[string]string{"application": c.name}}, nil)
+		r.call(client.Op{
+			Name:   "host.applications.create",
+			Params: r.params("host", lbHost),
+			Body:   map[string]string{"application": c.name},
+		}, nil)
 		changes := r.waitForChanges(lbHost)
 		last := changes[len(changes)-1]
 		text := describe(last)

@@ -37,7 +37,8 @@ const mailPassword = "only-for-this-mail-server"
 // mailDir has the files of the mail server, in its guest.
 const mailDir = "/srv/mail"
 
-// mailHost is a guest with the mail server Exim. It accepts mail only after STARTTLS and a login, and stores it in a directory.
+// mailHost is a guest with the mail server Exim. It accepts mail only after STARTTLS and a login, and stores it in a
+// directory.
 type mailHost struct {
 	t     *testing.T
 	guest *guest.Guest
@@ -109,8 +110,14 @@ func writeCertificate(t *testing.T, dir, address string) {
 	if err != nil {
 		t.Fatal(err)
 	}
-	cert := &x509.Certificate{SerialNumber: big.NewInt(1), NotAfter: time.Now().Add(time.Hour), IsCA: true, BasicConstraintsValid: true,
-		IPAddresses: []net.IP{net.ParseIP(address)}, KeyUsage: x509.KeyUsageDigitalSignature | x509.KeyUsageCertSign}
+	cert := &x509.Certificate{
+		SerialNumber:          big.NewInt(1),
+		NotAfter:              time.Now().Add(time.Hour),
+		IsCA:                  true,
+		BasicConstraintsValid: true,
+		IPAddresses:           []net.IP{net.ParseIP(address)},
+		KeyUsage:              x509.KeyUsageDigitalSignature | x509.KeyUsageCertSign,
+	}
 	der, err := x509.CreateCertificate(rand.Reader, cert, cert, key.Public(), key)
 	if err != nil {
 		t.Fatal(err)
@@ -119,7 +126,10 @@ func writeCertificate(t *testing.T, dir, address string) {
 	if err != nil {
 		t.Fatal(err)
 	}
-	for name, block := range map[string]*pem.Block{"cert.pem": {Type: "CERTIFICATE", Bytes: der}, "key.pem": {Type: "PRIVATE KEY", Bytes: priv}} {
+	for name, block := range map[string]*pem.Block{
+		"cert.pem": {Type: "CERTIFICATE", Bytes: der},
+		"key.pem":  {Type: "PRIVATE KEY", Bytes: priv},
+	} {
 		if err := os.WriteFile(filepath.Join(dir, name), pem.EncodeToMemory(block), 0o644); err != nil {
 			t.Fatal(err)
 		}
@@ -204,14 +214,25 @@ func TestMail(t *testing.T) {
 		t.Fatal(err)
 	}
 	dial := func(_ context.Context, _, address string) (net.Conn, error) { return n.Dial(address) }
-	r := mailRig{http: &http.Client{Transport: &http.Transport{DialContext: dial}}, rig: startSite(t, site.Config{
-		Nodes: 1, Debug: true, Host: n.Address, Dial: dial,
-		Prefix: []string{"ip", "netns", "exec", n.Name, "env", "SSL_CERT_FILE=" + filepath.Join(m.dir, "cert.pem")},
-		Args:   []string{"--open-registration", "--smtp", "smtp://muster@" + m.guest.Address + ":25", "--smtp-from", "Muster <muster@example.org>", "--smtp-password-file", pw},
-	})}
+	r := mailRig{
+		http: &http.Client{Transport: &http.Transport{DialContext: dial}},
+		rig: startSite(t, site.Config{
+			Nodes:  1,
+			Debug:  true,
+			Host:   n.Address,
+			Dial:   dial,
+			Prefix: []string{"ip", "netns", "exec", n.Name, "env", "SSL_CERT_FILE=" + filepath.Join(m.dir, "cert.pem")},
+			Args: []string{
+				"--open-registration", "--smtp", "smtp://muster@" + m.guest.Address + ":25", "--smtp-from",
+				"Muster <muster@example.org>", "--smtp-password-file", pw,
+			},
+		}),
+	}
 	for _, bad := range [][2]string{
-		{"anna", "anna@example.org\r\nBcc: eve@example.org"}, {"anna", "anna@example.org, eve@example.org"}, {"anna", "Anna <anna@example.org>"},
-		{"anna", "anna@example.org>\r\nRCPT TO:<eve@example.org"}, {"anna\r\nBcc: eve@example.org", "anna@example.org"}, {"anna", "anna\u0000@example.org"},
+		{"anna", "anna@example.org\r\nBcc: eve@example.org"}, {"anna", "anna@example.org, eve@example.org"},
+		{"anna", "Anna <anna@example.org>"},
+		{"anna", "anna@example.org>\r\nRCPT TO:<eve@example.org"}, {"anna\r\nBcc: eve@example.org", "anna@example.org"},
+		{"anna", "anna\u0000@example.org"},
 	} {
 		if status, text := r.register(bad[0], bad[1]); status != http.StatusBadRequest {
 			t.Errorf("registering %q with %q: %d %s", bad[0], bad[1], status, text)
@@ -224,12 +245,17 @@ func TestMail(t *testing.T) {
 	r.checkHeader(got, "zoe@example.org")
 	r.confirm(got, "Zoë <x>, \"eve@example.org\"")
 
-	channel := map[string]any{"name": "ops", "channel": "mail", "value": `{"to": "ops@example.org"}`,
-		"notifiableViews": []any{map[string]any{"actionType": "compError", "active": true}}}
+	channel := map[string]any{
+		"name":            "ops",
+		"channel":         "mail",
+		"value":           `{"to": "ops@example.org"}`,
+		"notifiableViews": []any{map[string]any{"actionType": "compError", "active": true}},
+	}
 	r.call(client.Op{Name: "notifications.create", Params: r.params(), Body: channel}, nil)
 	m.stop()
 	r.call(client.Op{Name: "notifications.run", Params: r.params("chan", "ops")}, nil)
-	if status, text := r.register("ben", "ben@example.org"); status != http.StatusServiceUnavailable || !strings.Contains(text, "try again") {
+	if status, text := r.register("ben", "ben@example.org"); status != http.StatusServiceUnavailable ||
+		!strings.Contains(text, "try again") {
 		t.Errorf("register without the mail server: %d %s", status, text)
 	}
 	r.waitForFailedDelivery("ops")
@@ -256,7 +282,10 @@ func TestMail(t *testing.T) {
 	if err != nil {
 		t.Fatal(err)
 	}
-	for _, secret := range []string{mailPassword, base64.StdEncoding.EncodeToString([]byte("\x00muster\x00" + mailPassword)), tokenOf(got), tokenOf(last), accountPassword} {
+	for _, secret := range []string{
+		mailPassword, base64.StdEncoding.EncodeToString([]byte("\x00muster\x00" + mailPassword)),
+		tokenOf(got), tokenOf(last), accountPassword,
+	} {
 		if secret == "" || bytes.Contains(log, []byte(secret)) {
 			t.Errorf("the log contains the secret %q", secret)
 		}
@@ -279,7 +308,8 @@ func (r mailRig) register(name, address string) (status int, text string) {
 		r.t.Fatal(err)
 	}
 	err = poll.Wait(r.ctx, "the rate limit to allow a registration", limit, func(ctx context.Context) (bool, error) {
-		req, err := http.NewRequestWithContext(ctx, http.MethodPost, r.site.Nodes[0].API()+"/account/_register", bytes.NewReader(body))
+		req, err := http.NewRequestWithContext(ctx, http.MethodPost,
+			r.site.Nodes[0].API()+"/account/_register", bytes.NewReader(body))
 		if err != nil {
 			return false, err
 		}
@@ -323,14 +353,18 @@ func (r *rig) confirm(l message, name string) {
 // TLS.
 func (r *rig) checkHeader(l message, to string) {
 	r.t.Helper()
-	known := []string{"From", "To", "Subject", "Date", "Mime-Version", "Content-Type", "Content-Transfer-Encoding", "Auto-Submitted", "Message-Id",
-		"Return-Path", "Envelope-To", "Received"}
+	known := []string{
+		"From", "To", "Subject", "Date", "Mime-Version", "Content-Type",
+		"Content-Transfer-Encoding", "Auto-Submitted", "Message-Id",
+		"Return-Path", "Envelope-To", "Received",
+	}
 	for name := range l.header {
 		if !slices.Contains(known, name) {
 			r.t.Errorf("the message has the header field %s: %q", name, l.header[name])
 		}
 	}
-	if l.header.Get("To") != "<"+to+">" || l.header.Get("Envelope-To") != to || !strings.Contains(l.header.Get("Received"), "TLS") || !strings.Contains(l.header.Get("Received"), "esmtpsa") {
+	if l.header.Get("To") != "<"+to+">" || l.header.Get("Envelope-To") != to ||
+		!strings.Contains(l.header.Get("Received"), "TLS") || !strings.Contains(l.header.Get("Received"), "esmtpsa") {
 		r.t.Errorf("the message to %s has the header %q", to, l.header)
 	}
 }

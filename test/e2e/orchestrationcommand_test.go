@@ -8,7 +8,8 @@ import (
 	"github.com/muster-hq/muster/test/site"
 )
 
-// rollingSite has the shape of examples/rolling-upgrade. h00 is the balancer. A host fails while it has the file broken, and waits while it has hold.
+// rollingSite has the shape of examples/rolling-upgrade. h00 is the balancer. A host fails while it has the file
+// broken, and waits while it has hold.
 const rollingSite = `site: rolling
 environments: {production: {}}
 orchestrations:
@@ -40,7 +41,8 @@ func TestCommandLineFollowsAndControlsRuns(t *testing.T) {
 
 	r.putFile("root-h02/broken", "disk full\n")
 	out := r.expectMuster(0, 3, "rollout orchestration run upgrade --wait",
-		"production/h01: 3/3 ", "production/h02: 2/3 ", "    disk full\n", "1 of 2 hosts succeeded, 1 failed", "next: muster rollout orchestration continue upgrade")
+		"production/h01: 3/3 ", "production/h02: 2/3 ", "    disk full\n", "1 of 2 hosts succeeded, 1 failed",
+		"next: muster rollout orchestration continue upgrade")
 	t.Log(out)
 	expectSteps("drain h01", "ready h01", "drain h02")
 	r.must(os.Remove(r.dir + "/root-h02/broken"))
@@ -48,12 +50,14 @@ func TestCommandLineFollowsAndControlsRuns(t *testing.T) {
 	expectSteps("ready h02")
 
 	r.putFile("root-h01/broken", "disk full\n")
-	t.Log(r.expectMuster(0, 3, "rollout pipeline run release --wait", "all/upgrade: production/h01: 2/3 ", "    disk full\n"))
+	t.Log(r.expectMuster(0, 3, "rollout pipeline run release --wait",
+		"all/upgrade: production/h01: 2/3 ", "    disk full\n"))
 	t.Log(r.expectMuster(0, 0, "rollout pipeline continue release --skip --wait", "all/upgrade: production/h02: 3/3 "))
 	expectSteps("drain h01", "drain h02", "ready h02")
 
 	r.putFile("root-h02/hold", "")
-	r.expectMuster(0, 4, "rollout orchestration run upgrade --host h02 --wait --timeout 100ms", "muster rollout orchestration runs upgrade")
+	r.expectMuster(0, 4, "rollout orchestration run upgrade --host h02 --wait --timeout 100ms",
+		"muster rollout orchestration runs upgrade")
 	following := r.begin(0, "rollout orchestration runs upgrade --wait").prints("production/h02: 1/3 ")
 	r.expectMuster(0, 0, "rollout cancel --kill")
 	t.Log(following.ends(3, "0 of 1 hosts succeeded"))

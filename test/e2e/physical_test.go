@@ -28,21 +28,31 @@ const (
 	physicalMAC     = "52:54:00:ab:cd:01"
 )
 
-// startPhysical starts a site with the platform "metal" and the distribution "os". Only its last node serves network boots.
+// startPhysical starts a site with the platform "metal" and the distribution "os". Only its last node serves network
+// boots.
 func startPhysical(t *testing.T, nodes int) *platformRig {
 	t.Helper()
 	hv := hypervisor.New(t) // for its network namespace
-	r := &platformRig{hv: hv, rig: startSite(t, site.Config{
-		Nodes: nodes, Host: hypervisor.Address, Prefix: hv.Prefix(), Dial: hv.Dial, Debug: true, Args: []string{"--platform-allow", "demo=pxe," + hypervisor.Address},
-		Place: func(i int) site.Place {
-			if i < nodes-1 {
-				return site.Place{}
-			}
-			return site.Place{Prefix: append(hv.Prefix(), "env", "MUSTER_PXE_LISTEN="+physicalService)}
-		},
-	})}
+	r := &platformRig{
+		hv: hv,
+		rig: startSite(t, site.Config{
+			Nodes:  nodes,
+			Host:   hypervisor.Address,
+			Prefix: hv.Prefix(),
+			Dial:   hv.Dial,
+			Debug:  true,
+			Args:   []string{"--platform-allow", "demo=pxe," + hypervisor.Address},
+			Place: func(i int) site.Place {
+				if i < nodes-1 {
+					return site.Place{}
+				}
+				return site.Place{Prefix: append(hv.Prefix(), "env", "MUSTER_PXE_LISTEN="+physicalService)}
+			},
+		}),
+	}
 	r.run("platform create metal --driver pxe")
-	r.run("distribution create os --setting kernelParams=report=${_report_url} --setting vmlinuzPath=http://mirror.example/linux")
+	r.run("distribution create os --setting kernelParams=report=${_report_url} --setting " +
+		"vmlinuzPath=http://mirror.example/linux")
 	return r
 }
 
@@ -90,7 +100,8 @@ func (r *platformRig) waitForOutput(line, part string) (out string) {
 func (r *platformRig) isoURL(org string) string {
 	var doc model.Organization
 	r.call(client.Op{Name: "organizations.show", Params: map[string]string{"org": org}}, &doc)
-	return "http://" + r.site.Nodes[0].HTTP + "/gpxe?comodit_host=muster.example&org_name=" + org + "&access_key=" + doc.Access.AccessKey + "&secret_key=" + doc.Access.SecretKey
+	return "http://" + r.site.Nodes[0].HTTP + "/gpxe?comodit_host=muster.example&org_name=" + org + "&access_key=" +
+		doc.Access.AccessKey + "&secret_key=" + doc.Access.SecretKey
 }
 
 func TestUnknownMachineIsListedOnEveryNodeAndBecomesAHost(t *testing.T) {
@@ -102,7 +113,8 @@ func TestUnknownMachineIsListedOnEveryNodeAndBecomesAHost(t *testing.T) {
 	}
 	out := r.waitForOutput("platform machines metal", "SN-4711")
 	t.Log("\n" + out)
-	if !strings.Contains(out, "Acme?[2J") || !strings.Contains(out, "Rack One") || !strings.Contains(out, "--setting mac_address="+physicalMAC) {
+	if !strings.Contains(out, "Acme?[2J") || !strings.Contains(out, "Rack One") ||
+		!strings.Contains(out, "--setting mac_address="+physicalMAC) {
 		t.Error("the list lacks vendor, product or the next command")
 	}
 	if out := r.run("platform show metal --dhcp"); strings.Count(out, "http://"+physicalService+"/boot.ipxe") != 3 {
@@ -138,11 +150,13 @@ func checkISO(r *platformRig) {
 	good := r.isoURL("demo")
 	_, secret, _ := strings.Cut(good, "secret_key=")
 	resp, image := r.request("GET", good)
-	if resp.StatusCode != 200 || resp.ContentLength != int64(len(image)) || !strings.Contains(image, "chain http://"+physicalService) || strings.Contains(image, secret) {
+	if resp.StatusCode != 200 || resp.ContentLength != int64(len(image)) ||
+		!strings.Contains(image, "chain http://"+physicalService) || strings.Contains(image, secret) {
 		r.t.Errorf("/gpxe: status %d, Content-Length %d, %.100q", resp.StatusCode, resp.ContentLength, image)
 	}
 	for _, bad := range []string{
-		good + "x", strings.TrimSuffix(good, secret), strings.Replace(good, "access_key=", "access_key=x", 1), strings.Replace(good, "=demo", "=nobody", 1),
+		good + "x", strings.TrimSuffix(good, secret), strings.Replace(good, "access_key=", "access_key=x", 1),
+		strings.Replace(good, "=demo", "=nobody", 1),
 		r.isoURL("neighbor"), strings.Replace(r.isoURL("neighbor"), "=neighbor", "=demo", 1),
 	} {
 		if resp, _ := r.request("GET", bad); resp.StatusCode != http.StatusForbidden {
@@ -150,7 +164,8 @@ func checkISO(r *platformRig) {
 		}
 	}
 	r.request("POST", good)
-	if log, err := os.ReadFile(filepath.Join(r.site.Nodes[0].Dir, "log")); err != nil || strings.Contains(string(log), secret) {
+	if log, err := os.ReadFile(filepath.Join(r.site.Nodes[0].Dir, "log")); err != nil ||
+		strings.Contains(string(log), secret) {
 		r.t.Errorf("the log has the secret key, or cannot be read: %v", err)
 	}
 }
@@ -174,9 +189,11 @@ func TestUnknownMachineBootsComboxsISOAndThenItsDisk(t *testing.T) {
 	}
 	ctx, cancel := context.WithTimeout(r.ctx, 5*time.Minute)
 	defer cancel()
-	qemu := r.hv.Command(ctx, "qemu-system-x86_64", "-accel", "tcg", "-m", "256", "-nographic", "-device", "isa-debug-exit,iobase=0xf4",
+	qemu := r.hv.Command(ctx, "qemu-system-x86_64", "-accel", "tcg", "-m", "256",
+		"-nographic", "-device", "isa-debug-exit,iobase=0xf4",
 		"-cdrom", r.dir+"/boot.iso", "-drive", "format=raw,file="+r.dir+"/disk", "-boot", "order=d",
-		"-netdev", "user,id=nat", "-device", "e1000,netdev=nat,romfile=,mac="+physicalMAC, // behind NAT and without a boot ROM, as in VirtualBox
+		// behind NAT and without a boot ROM, as in VirtualBox
+		"-netdev", "user,id=nat", "-device", "e1000,netdev=nat,romfile=,mac="+physicalMAC,
 		"-smbios", "type=1,manufacturer=Acme & Sons,product=Rack One,serial=SN 4711")
 	console, err := qemu.CombinedOutput()
 	if qemu.ProcessState.ExitCode() != 43 {
@@ -203,7 +220,9 @@ func TestProvisioningControlsPowerAndBootDeviceOfFakeRedfish(t *testing.T) {
 	})
 	waitBMC := func(what string, done func(bmctest.Machine) bool) {
 		t.Helper()
-		if err := poll.Wait(r.ctx, what, limit, func(context.Context) (bool, error) { return done(f.Machine()), nil }); err != nil {
+		if err := poll.Wait(r.ctx, what, limit, func(context.Context) (bool, error) {
+			return done(f.Machine()), nil
+		}); err != nil {
 			t.Fatalf("%v: %+v\n%s", err, f.Machine(), r.run("host timeline web1"))
 		}
 	}
@@ -221,7 +240,8 @@ func TestProvisioningControlsPowerAndBootDeviceOfFakeRedfish(t *testing.T) {
 	})
 	r.waitInstance("web1", "boots from the network")
 
-	f.Update(func(m *bmctest.Machine) { m.Status = http.StatusServiceUnavailable }) // the installation does not need the BMC
+	// The installation does not need the BMC.
+	f.Update(func(m *bmctest.Machine) { m.Status = http.StatusServiceUnavailable })
 	report := reportURL(r, r.askForScript(physicalMAC, ""))
 	r.request("POST", report+"/started")
 	r.waitState("web1", model.HostProvisioning)
@@ -233,7 +253,9 @@ func TestProvisioningControlsPowerAndBootDeviceOfFakeRedfish(t *testing.T) {
 	r.request("POST", report+"/done")
 	r.waitInstance("web1", "power.password")
 	setPassword(bmctest.Password)
-	waitBMC("the disk as boot device", func(m bmctest.Machine) bool { return m.Target == "Hdd" && m.Override == "Continuous" })
+	waitBMC("the disk as boot device", func(m bmctest.Machine) bool {
+		return m.Target == "Hdd" && m.Override == "Continuous"
+	})
 	r.enroll("web1")
 	r.waitForWork("the provisioning", noWork)
 
@@ -247,7 +269,8 @@ func TestProvisioningControlsPowerAndBootDeviceOfFakeRedfish(t *testing.T) {
 	r.run("machine destroy web1")
 	r.run("host delete web1")
 	r.waitForWork("the destruction", noWork)
-	if m := f.Machine(); m.On || strings.Join(m.Boots, " ") != "Pxe Hdd" || strings.Join(m.Resets, " ") != "PowerCycle GracefulShutdown On ForceOff" {
+	if m := f.Machine(); m.On || strings.Join(m.Boots, " ") != "Pxe Hdd" ||
+		strings.Join(m.Resets, " ") != "PowerCycle GracefulShutdown On ForceOff" {
 		t.Errorf("the BMC has %+v", m)
 	}
 	timeline := r.run("host timeline web1")
@@ -257,7 +280,8 @@ func TestProvisioningControlsPowerAndBootDeviceOfFakeRedfish(t *testing.T) {
 	}
 }
 
-// reportURL returns the address for the installer's reports, which the distribution has put on the kernel's command line.
+// reportURL returns the address for the installer's reports, which the distribution has put on the kernel's command
+// line.
 func reportURL(r *platformRig, script string) string {
 	r.t.Helper()
 	_, rest, ok := strings.Cut(script, "report=")

@@ -19,8 +19,8 @@ import (
 	"github.com/muster-hq/muster/test/site"
 )
 
-// rollingUpgrade takes each of h01 and h02 out at the balancer h00, upgrades it once it has the file go, and puts it back. The upgrade fails
-// while the host has the file broken.
+// rollingUpgrade takes each of h01 and h02 out at the balancer h00, upgrades it once it has the file go, and puts it
+// back. The upgrade fails while the host has the file broken.
 const rollingUpgrade = `{"name": "roll", "query": "name:h01 or name:h02", "applicationsOperations": [
 	{"action": "command", "host": "production/h00", "argv": ["sh", "-c", "echo out ${_host.name} >>log"]},
 	{"action": "command", "argv": ["sh", "-c", "echo upgrade >>log; ` + untilGo + `; ! test -e broken"]},
@@ -49,9 +49,18 @@ func startProcedureRig(t *testing.T) *procedureRig {
 	r.rig = startSite(t, site.Config{Nodes: 3, Args: []string{"--webhook-allow", "127.0.0.0/8"}})
 	r.startHosts(3)
 	for _, name := range []string{"before", "after", "silent"} {
-		r.call(client.Op{Name: "webhooks.create", Params: r.params(), Body: map[string]any{
-			"name": name, "protocol": "HTTP", "serverName": "127.0.0.1", "port": receiver.Listener.Addr().(*net.TCPAddr).Port, "path": "/" + name, "method": "GET",
-		}}, nil)
+		r.call(client.Op{
+			Name:   "webhooks.create",
+			Params: r.params(),
+			Body: map[string]any{
+				"name":       name,
+				"protocol":   "HTTP",
+				"serverName": "127.0.0.1",
+				"port":       receiver.Listener.Addr().(*net.TCPAddr).Port,
+				"path":       "/" + name,
+				"method":     "GET",
+			},
+		}, nil)
 	}
 	r.call(client.Op{Name: "orchestrations.create", Params: r.params(), Body: json.RawMessage(rollingUpgrade)}, nil)
 	return r
@@ -77,7 +86,11 @@ func (r *procedureRig) leader() int {
 // expectLogs checks what the balancer and the two hosts have run, and empties their logs.
 func (r *procedureRig) expectLogs(balancer string, first, second int) {
 	r.t.Helper()
-	for host, want := range map[string]string{"h00": balancer, "h01": strings.Repeat("upgrade\n", first), "h02": strings.Repeat("upgrade\n", second)} {
+	for host, want := range map[string]string{
+		"h00": balancer,
+		"h01": strings.Repeat("upgrade\n", first),
+		"h02": strings.Repeat("upgrade\n", second),
+	} {
 		if got := r.fileOf(host, "log"); got != want {
 			r.t.Fatalf("%s has run %q, want %q", host, got, want)
 		}
@@ -95,8 +108,12 @@ const wholeUpgrade = "out h01\nin h01\nout h02\nin h02\n"
 func TestNoStepOfAPipelineRunsTwiceWhenTheLeaderIsKilled(t *testing.T) {
 	t.Parallel()
 	r := startProcedureRig(t)
-	r.call(client.Op{Name: "pipelines.create", Params: r.params(), Body: json.RawMessage(`{"name": "release", "stages": [{"name": "all", "steps": [
-		{"name": "1", "webhook": "before"}, {"name": "2", "orchestration": "roll"}, {"name": "3", "webhook": "silent"}, {"name": "4", "webhook": "after"}]}]}`)}, nil)
+	r.call(client.Op{
+		Name:   "pipelines.create",
+		Params: r.params(),
+		Body: json.RawMessage(`{"name": "release", "stages": [{"name": "all", "steps": [
+		{"name": "1", "webhook": "before"}, {"name": "2", "orchestration": "roll"}, {"name": "3", "webhook": "silent"}, {"name": "4", "webhook": "after"}]}]}`),
+	}, nil)
 	var run model.PipelineContext
 	r.call(client.Op{Name: "pipelines.run", Params: r.params("pipe", "release")}, &run)
 	path := r.params("pipe", "release", "ctx", run.UUID)
@@ -137,14 +154,19 @@ func (r *procedureRig) comodit(dir string, node int, args ...string) *running {
 	password, err := os.ReadFile(r.site.AdminPasswordFile())
 	r.must(err)
 	home := r.t.TempDir()
-	config := fmt.Sprintf("[client]\ndefault_profile = default\n[default]\napi = %s\nusername = admin\npassword = %s\n", r.site.Nodes[node].API(), password)
+	config := fmt.Sprintf("[client]\ndefault_profile = default\n[default]\napi = %s\nusername = admin\npassword = %s\n",
+		r.site.Nodes[node].API(), password)
 	r.must(os.WriteFile(filepath.Join(home, ".comoditrc"), []byte(config), 0o600))
 	r.must(os.Mkdir(filepath.Join(home, ".comodit"), 0o700))
 	r.must(os.Symlink(filepath.Join(dir, "templates"), filepath.Join(home, ".comodit", "templates")))
 	ctx, cancel := context.WithTimeout(r.ctx, 4*limit)
 	r.t.Cleanup(cancel)
-	p := &running{rig: r.rig, cmd: exec.CommandContext(ctx, "/usr/bin/python3", append([]string{filepath.Join(dir, "comodit")}, args...)...)}
-	p.cmd.Env, p.cmd.Stdout, p.cmd.Stderr = append(os.Environ(), "HOME="+home, "PYTHONPATH="+dir, "PYTHONDONTWRITEBYTECODE=1"), p, p
+	p := &running{
+		rig: r.rig,
+		cmd: exec.CommandContext(ctx, "/usr/bin/python3", append([]string{filepath.Join(dir, "comodit")}, args...)...),
+	}
+	p.cmd.Env, p.cmd.Stdout, p.cmd.Stderr = append(os.Environ(), "HOME="+home,
+		"PYTHONPATH="+dir, "PYTHONDONTWRITEBYTECODE=1"), p, p
 	r.must(p.cmd.Start())
 	return p
 }
@@ -168,7 +190,8 @@ func TestPublishedClientControlsOrchestrationsAndRunsAPipelineAcrossAChangeOfLea
 	r := startProcedureRig(t)
 	node := (r.leader() + 1) % 3
 	comodit := func(line string, more ...string) *running {
-		return r.comodit(dir, node, append(strings.Fields("organizations "+strings.ReplaceAll(line, "ORG", r.site.Org)), more...)...)
+		return r.comodit(dir, node,
+			append(strings.Fields("organizations "+strings.ReplaceAll(line, "ORG", r.site.Org)), more...)...)
 	}
 	shows := func(id, status string) {
 		t.Helper()
@@ -194,7 +217,8 @@ func TestPublishedClientControlsOrchestrationsAndRunsAPipelineAcrossAChangeOfLea
 
 	r.putFile("root-h01/broken", "")
 	r.putFile("root-h02/broken", "")
-	t.Log(comodit("orchestrations actions run ORG roll --wait").ends(1, "orchestration roll in error for host production/h01 : operation 2 of 4: Run sh: exit status 1"))
+	t.Log(comodit("orchestrations actions run ORG roll --wait").ends(1,
+		"orchestration roll in error for host production/h01 : operation 2 of 4: Run sh: exit status 1"))
 	id = r.lastRun()
 	r.must(os.Remove(r.dir + "/root-h01/broken"))
 	comodit("orchestrations actions continue ORG roll " + id).ends(0)
@@ -204,11 +228,16 @@ func TestPublishedClientControlsOrchestrationsAndRunsAPipelineAcrossAChangeOfLea
 	shows(id, "STOPPED")
 	r.expectLogs("out h01\nin h01\nout h02\n", 2, 1)
 
-	r.call(client.Op{Name: "pipelines.create", Params: r.params(), Body: json.RawMessage(`{"name": "release", "stages": [{"name": "all"}]}`)}, nil)
+	r.call(client.Op{
+		Name:   "pipelines.create",
+		Params: r.params(),
+		Body:   json.RawMessage(`{"name": "release", "stages": [{"name": "all"}]}`),
+	}, nil)
 	for _, step := range []string{`"1", "webhook": "before"`, `"2", "orchestration": "roll"`, `"3", "webhook": "after"`} {
 		comodit("pipelines stages steps add ORG release all -j", `{"name": `+step+`}`).ends(0, "Name: ")
 	}
-	t.Log(comodit("pipelines actions run ORG release --wait").ends(1, "pipeline release in error for stage all and step 2"))
+	t.Log(comodit("pipelines actions run ORG release --wait").ends(1,
+		"pipeline release in error for stage all and step 2"))
 	r.expectLogs(wholeUpgrade[:len(wholeUpgrade)-len("in h02\n")], 1, 1)
 
 	r.must(os.Remove(r.dir + "/root-h02/broken"))

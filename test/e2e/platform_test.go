@@ -81,10 +81,12 @@ func TestProvisionListsAllProblemsAndCreatesNothing(t *testing.T) {
 	r := startOn(t, startHypervisor(t), 1)
 	r.virsh("test", "vol-create-as default-pool filler 102390M --allocation 102390M")
 	r.virsh("test", "net-destroy default")
-	r.run("distribution create os --setting image=missing.qcow2 --setting image.checksum=sha256:12 --setting provision.timeout=soon")
+	r.run("distribution create os --setting image=missing.qcow2 --setting image.checksum=sha256:12 --setting " +
+		"provision.timeout=soon")
 	r.addHost("web1", "lab", "os")
 	for _, flag := range []string{"--dry-run", "--wait"} {
-		r.refused("machine provision web1 "+flag, "is full", "libvirt.network", "missing.qcow2 does not exist", "image.checksum", "provision.timeout")
+		r.refused("machine provision web1 "+flag, "is full", "libvirt.network",
+			"missing.qcow2 does not exist", "image.checksum", "provision.timeout")
 	}
 	r.waitState("web1", model.HostDefined)
 	r.wantOnly("test")
@@ -98,16 +100,19 @@ func serveImage(t *testing.T, hv *hypervisor.Hypervisor, release <-chan struct{}
 	if err != nil {
 		t.Fatal(err)
 	}
-	server := &httptest.Server{Listener: listener, Config: &http.Server{Handler: http.HandlerFunc(func(w http.ResponseWriter, req *http.Request) {
-		w.Header().Set("Content-Length", strconv.Itoa(len(image)))
-		_, _ = w.Write(image[:len(image)/2])
-		select {
-		case <-release:
-			_, _ = w.Write(image[len(image)/2:])
-		case <-req.Context().Done():
-		case <-t.Context().Done():
-		}
-	})}}
+	server := &httptest.Server{
+		Listener: listener,
+		Config: &http.Server{Handler: http.HandlerFunc(func(w http.ResponseWriter, req *http.Request) {
+			w.Header().Set("Content-Length", strconv.Itoa(len(image)))
+			_, _ = w.Write(image[:len(image)/2])
+			select {
+			case <-release:
+				_, _ = w.Write(image[len(image)/2:])
+			case <-req.Context().Done():
+			case <-t.Context().Done():
+			}
+		})},
+	}
 	server.Start()
 	t.Cleanup(server.Close)
 	return server.URL + "/os.img", fmt.Sprintf("sha256:%x", sha256.Sum256(image))
@@ -149,7 +154,8 @@ func TestDestroyDuringCopyLeavesOnlyTheNextMachine(t *testing.T) {
 		t.Errorf("the unused image is left:\n%s", left)
 	}
 
-	r.set("distribution", "settings.update", r.params("dist", "os", "key", "image.checksum"), "image.checksum", "sha256:"+strings.Repeat("0", 64))
+	r.set("distribution", "settings.update", r.params("dist", "os", "key", "image.checksum"),
+		"image.checksum", "sha256:"+strings.Repeat("0", 64))
 	r.refused("machine provision web1 --wait", "check", "image.checksum", "has another checksum")
 	r.wantOnly("qemu")
 }
@@ -172,7 +178,8 @@ func TestCorrectedCredentialsResumeWaitingWork(t *testing.T) {
 		"--setting=libvirt.connectUrl=test://"+hypervisor.Address+"/default", "--setting=libvirt.caCert="+authority,
 		"--setting=libvirt.clientCert="+certificate, "--setting=libvirt.clientKey="+key)
 	use := func(certificate, key string) {
-		r.set("platform", "settings.update", r.params("plat", "lab", "key", "libvirt.clientCert"), "libvirt.clientCert", certificate)
+		r.set("platform", "settings.update", r.params("plat", "lab", "key", "libvirt.clientCert"),
+			"libvirt.clientCert", certificate)
 		r.set("platform", "settings.update", r.params("plat", "lab", "key", "libvirt.clientKey"), "libvirt.clientKey", key)
 	}
 	running := r.provision("web1")
@@ -219,8 +226,15 @@ func TestOrphansOfARestoreAreAdoptedOrCleanedButNothingForeign(t *testing.T) {
 	all := r.run("platform machines lab")
 	offered := r.run("platform clean lab --dry-run")
 	t.Logf("\n%s\n%s", all, offered)
-	for _, line := range []string{`kept +machine +used +production/`, `\bneeded +machine +orphan`, `unneeded +machine +orphan`, `stranger +machine +foreign`, `test +machine +foreign`} {
-		if row := regexp.MustCompile(line); !row.MatchString(all) || row.MatchString(offered) != strings.HasSuffix(line, "orphan") {
+	for _, line := range []string{
+		`kept +machine +used +production/`,
+		`\bneeded +machine +orphan`,
+		`unneeded +machine +orphan`,
+		`stranger +machine +foreign`,
+		`test +machine +foreign`,
+	} {
+		if row := regexp.MustCompile(line); !row.MatchString(all) ||
+			row.MatchString(offered) != strings.HasSuffix(line, "orphan") {
 			t.Errorf("%q is missing, or wrongly offered for deletion", line)
 		}
 	}
@@ -253,8 +267,10 @@ func TestTenantReachesNeitherSocketNorNetworkOfTheNode(t *testing.T) {
 	r.refused("platform machines lab", "--platform-allow local")
 	r.refused("platform images lab", "--platform-allow local")
 	authority, certificate, key := newCertificates(t)
-	out, err := r.try("platform create inside --driver libvirt --test --setting libvirt.connectUrl=qemu://localhost/system",
-		"--setting=libvirt.caCert="+authority, "--setting=libvirt.clientCert="+certificate, "--setting=libvirt.clientKey="+key)
+	out, err := r.try(
+		"platform create inside --driver libvirt --test --setting libvirt.connectUrl=qemu://localhost/system",
+		"--setting=libvirt.caCert="+authority, "--setting=libvirt.clientCert="+certificate,
+		"--setting=libvirt.clientKey="+key)
 	if err == nil || !strings.Contains(out, "is not public") {
 		t.Errorf("%v: %s", err, out)
 	}
@@ -300,7 +316,11 @@ func TestTwoHundredMachinesSurviveThreeLeaderKills(t *testing.T) {
 			return len(ids) >= machines
 		}
 	}
-	for _, moment := range []func([]model.Machine) bool{reached(hosts*3/4, "call", "enroll"), reached(10, "enroll"), reached(hosts/2, "enroll")} {
+	for _, moment := range []func([]model.Machine) bool{
+		reached(hosts*3/4, "call", "enroll"),
+		reached(10, "enroll"),
+		reached(hosts/2, "enroll"),
+	} {
 		r.waitForWork("progress", moment)
 		leader, err := r.site.Leader(r.ctx)
 		if err != nil {

@@ -54,18 +54,27 @@ func startHypervisor(t *testing.T, config ...string) *hypervisor.Hypervisor {
 // startOn starts a site with the platform "lab" on test:///default.
 func startOn(t *testing.T, hv *hypervisor.Hypervisor, nodes int) *platformRig {
 	t.Helper()
-	r := &platformRig{hv: hv, rig: startSite(t, site.Config{
-		Nodes: nodes, Host: hypervisor.Address, Prefix: hv.Prefix(), Dial: hv.Dial, Args: []string{"--platform-allow", "demo=local,neighbor=local"},
-	})}
+	r := &platformRig{
+		hv: hv,
+		rig: startSite(t, site.Config{
+			Nodes:  nodes,
+			Host:   hypervisor.Address,
+			Prefix: hv.Prefix(),
+			Dial:   hv.Dial,
+			Args:   []string{"--platform-allow", "demo=local,neighbor=local"},
+		}),
+	}
 	r.run("platform create lab --driver libvirt --test --setting libvirt.connectUrl=test:///default")
 	return r
 }
 
 // try runs muster with the words of line and further arguments.
 func (r *platformRig) try(line string, more ...string) (string, error) {
-	cmd := r.hv.Command(r.ctx, slices.Concat([]string{filepath.Join(testenv.Programs(r.t), "muster")}, strings.Fields(line), more)...)
+	cmd := r.hv.Command(r.ctx,
+		slices.Concat([]string{filepath.Join(testenv.Programs(r.t), "muster")}, strings.Fields(line), more)...)
 	cmd.Env = append(os.Environ(), "XDG_CONFIG_HOME="+r.dir, "MUSTER_API="+r.site.Nodes[0].API(), "MUSTER_USER=admin",
-		"MUSTER_PASSWORD_FILE="+r.site.AdminPasswordFile(), "MUSTER_ORGANIZATION="+r.site.Org, "MUSTER_ENVIRONMENT="+r.site.Env)
+		"MUSTER_PASSWORD_FILE="+r.site.AdminPasswordFile(),
+		"MUSTER_ORGANIZATION="+r.site.Org, "MUSTER_ENVIRONMENT="+r.site.Env)
 	cmd.Env = append(cmd.Env, r.login...)
 	out, err := cmd.CombinedOutput()
 	return string(out), err
@@ -129,7 +138,11 @@ func (r *platformRig) wantOnly(driver string, ids ...string) {
 // addHost creates a host. distribution is a name or nil.
 func (r *platformRig) addHost(name, platform string, distribution any) {
 	r.t.Helper()
-	r.call(client.Op{Name: "hosts.create", Params: r.params(), Body: map[string]any{"name": name, "platform": platform, "distribution": distribution}}, nil)
+	r.call(client.Op{
+		Name:   "hosts.create",
+		Params: r.params(),
+		Body:   map[string]any{"name": name, "platform": platform, "distribution": distribution},
+	}, nil)
 }
 
 // waitInstance waits until the state or a string of a host's instance contains part.
@@ -165,7 +178,12 @@ func (r *platformRig) enroll(host string) (agent *site.Agent) {
 	r.call(client.Op{Name: "host.machine.token", Params: r.params("host", host)}, &token)
 	err := os.WriteFile(file, []byte(token.Token), 0o600)
 	if err == nil {
-		agent, err = r.site.StartAgent(site.AgentConfig{Host: host, TokenFile: file, Root: r.t.TempDir(), Prefix: r.hv.Prefix()})
+		agent, err = r.site.StartAgent(site.AgentConfig{
+			Host:      host,
+			TokenFile: file,
+			Root:      r.t.TempDir(),
+			Prefix:    r.hv.Prefix(),
+		})
 	}
 	if err != nil {
 		r.t.Fatal(err)
@@ -207,7 +225,10 @@ func newCertificates(t *testing.T) (authority, certificate, key string) {
 	caKey, _ := ecdsa.GenerateKey(elliptic.P256(), rand.Reader) // it does not fail with this source
 	leafKey, _ := ecdsa.GenerateKey(elliptic.P256(), rand.Reader)
 	ca := x509.Certificate{
-		Subject: pkix.Name{CommonName: "authority"}, NotBefore: time.Now().Add(-time.Hour), NotAfter: time.Now().Add(time.Hour), BasicConstraintsValid: true,
+		Subject:               pkix.Name{CommonName: "authority"},
+		NotBefore:             time.Now().Add(-time.Hour),
+		NotAfter:              time.Now().Add(time.Hour),
+		BasicConstraintsValid: true,
 	}
 	leaf := ca
 	ca.IsCA = true

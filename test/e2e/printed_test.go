@@ -36,8 +36,9 @@ type printedRig struct {
 	blocks []pages.Block
 }
 
-// TestPrintedConfigurationsStart sets up a Debian machine with the configuration files and commands of the documentation, without
-// any change: a node, HAProxy, and an agent through HAProxy. The machine has the names and addresses that the pages use.
+// TestPrintedConfigurationsStart sets up a Debian machine with the configuration files and commands of the
+// documentation, without any change: a node, HAProxy, and an agent through HAProxy. The machine has the names and
+// addresses that the pages use.
 func TestPrintedConfigurationsStart(t *testing.T) {
 	t.Parallel()
 	guest.Require(t)
@@ -48,7 +49,8 @@ func TestPrintedConfigurationsStart(t *testing.T) {
 	r := &printedRig{t: t, guest: guest.Boot(t, guest.Options{Hostname: "n1"}), blocks: pages.Written(t, repository)}
 	t.Cleanup(r.logs)
 	debs.Use(t, r.guest)
-	if err := site.Pack(t.Context(), repository, "1.0.0", r.guest.Root+"/root/dist", bin+"/muster", bin+"/muster-agent"); err != nil {
+	if err := site.Pack(t.Context(), repository, "1.0.0", r.guest.Root+"/root/dist",
+		bin+"/muster", bin+"/muster-agent"); err != nil {
 		t.Fatal(err)
 	}
 	r.sh(`printf '127.0.0.1 localhost n1 n1.example.com n2.example.com n3.example.com\n' > /etc/hosts
@@ -85,7 +87,8 @@ rm /usr/sbin/policy-rc.d`)
 func (r *printedRig) sh(script string) string {
 	r.t.Helper()
 	cmd := r.guest.Command("bash", "-e", "-o", "pipefail", "-c", "cd /root\n"+script)
-	cmd.Env = append(cmd.Env, "MUSTER_USER=admin", "MUSTER_PASSWORD_FILE=/var/lib/muster/admin-password", "DEBIAN_FRONTEND=noninteractive")
+	cmd.Env = append(cmd.Env, "MUSTER_USER=admin", "MUSTER_PASSWORD_FILE=/var/lib/muster/admin-password",
+		"DEBIAN_FRONTEND=noninteractive")
 	out, err := cmd.CombinedOutput()
 	if err != nil {
 		r.t.Fatalf("%v\n%s\nprints\n%s", err, script, out)
@@ -159,7 +162,8 @@ func (r *printedRig) startHAProxy(config pages.Block) {
 	if !found || !hasTLS {
 		r.t.Fatalf("%s: no line has %q and %q", config, plain, mark)
 	}
-	r.sh("openssl req -x509 -newkey rsa:2048 -nodes -days 1 -subj /CN=n1.example.com -out c.pem -keyout k.pem 2>&1; cat c.pem k.pem > /etc/haproxy/muster.pem")
+	r.sh("openssl req -x509 -newkey rsa:2048 -nodes -days 1 -subj /CN=n1.example.com -out c.pem -keyout k.pem 2>&1; " +
+		"cat c.pem k.pem > /etc/haproxy/muster.pem")
 	r.write("/root/tls.cfg", strings.Replace(config.Text, line, tls, 1))
 	r.sh("haproxy -c -f tls.cfg")
 }
@@ -170,8 +174,9 @@ muster enroll-token create -O acme -E Prod --api http://n2.example.com/api | sh`
 	r.wait("the agent", "muster host show n1 -O acme -E Prod -o jsonpath={.state} | grep READY")
 }
 
-// TestPrintedRabbitMQConfigurationStarts starts RabbitMQ with the configuration and the commands of its page, and lets a node and an
-// agent use it as printed there: the agent connects to the TLS listener. Only names, addresses and paths are replaced.
+// TestPrintedRabbitMQConfigurationStarts starts RabbitMQ with the configuration and the commands of its page, and lets
+// a node and an agent use it as printed there: the agent connects to the TLS listener. Only names, addresses and paths
+// are replaced.
 func TestPrintedRabbitMQConfigurationStarts(t *testing.T) {
 	t.Parallel()
 	guest.Require(t)
@@ -180,7 +185,8 @@ func TestPrintedRabbitMQConfigurationStarts(t *testing.T) {
 	dir := t.TempDir()
 	writeCertificate(t, dir, n.Address)
 	inNetwork := []string{"ip", "netns", "exec", n.Name}
-	replace := strings.NewReplacer("/etc/rabbitmq/ca.crt", dir+"/cert.pem", "/etc/rabbitmq/rabbit.crt", dir+"/cert.pem", "/etc/rabbitmq/rabbit.key", dir+"/key.pem",
+	replace := strings.NewReplacer("/etc/rabbitmq/ca.crt", dir+"/cert.pem", "/etc/rabbitmq/rabbit.crt",
+		dir+"/cert.pem", "/etc/rabbitmq/rabbit.key", dir+"/key.pem",
 		"rabbit.example.com", n.Address, "/etc/muster/bus-password", rabbittest.PasswordFile(t))
 	var settings map[string]string
 	var users, agent []string
@@ -202,8 +208,12 @@ func TestPrintedRabbitMQConfigurationStarts(t *testing.T) {
 		}
 	}
 	r := startSite(t, site.Config{
-		Nodes: 1, Host: n.Address, Prefix: inNetwork, Bus: settings["bus"], BusPasswordFile: settings["bus-password-file"],
-		Dial: func(_ context.Context, _, address string) (net.Conn, error) { return n.Dial(address) },
+		Nodes:           1,
+		Host:            n.Address,
+		Prefix:          inNetwork,
+		Bus:             settings["bus"],
+		BusPasswordFile: settings["bus-password-file"],
+		Dial:            func(_ context.Context, _, address string) (net.Conn, error) { return n.Dial(address) },
 	})
 	config = strings.ReplaceAll(config, "muster-admin:8003", r.site.Nodes[0].Admin)
 	b := rabbittest.StartAt(t, rabbittest.Options{Host: n.Address, Port: 5672, Prefix: inNetwork, Config: config})
@@ -214,8 +224,13 @@ func TestPrintedRabbitMQConfigurationStarts(t *testing.T) {
 	if len(users) == 0 || i < 0 || !strings.HasPrefix(agent[i+1], "amqps://") {
 		t.Fatalf("the page lacks the broker's users, or an agent that uses TLS: %q, %q", users, agent)
 	}
-	_, err := r.site.StartAgent(site.AgentConfig{Host: "web1", TokenFile: r.enrollToken(1), Root: filepath.Join(r.dir, "root"), Buses: []string{agent[i+1]},
-		Prefix: append(inNetwork, "env", "SSL_CERT_FILE="+filepath.Join(dir, "cert.pem"))})
+	_, err := r.site.StartAgent(site.AgentConfig{
+		Host:      "web1",
+		TokenFile: r.enrollToken(1),
+		Root:      filepath.Join(r.dir, "root"),
+		Buses:     []string{agent[i+1]},
+		Prefix:    append(inNetwork, "env", "SSL_CERT_FILE="+filepath.Join(dir, "cert.pem")),
+	})
 	if err != nil {
 		t.Fatal(err)
 	}

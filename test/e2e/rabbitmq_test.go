@@ -31,13 +31,20 @@ func (r *killRig) queryMachine(root string) {
 		r.t.Fatal(err)
 	}
 	var got []byte
-	op := client.Op{Name: "host.instance.files.show", Params: r.params("host", "victim"), Query: url.Values{"path": {"/large"}}}
+	op := client.Op{
+		Name:   "host.instance.files.show",
+		Params: r.params("host", "victim"),
+		Query:  url.Values{"path": {"/large"}},
+	}
 	r.call(op, &got)
 	if string(got) != text {
 		r.t.Errorf("a file of the machine: %d bytes of %d", len(got), len(text))
 	}
 	var status struct{ Status map[string]float64 }
-	op = client.Op{Name: "host.instance.status.show", Params: r.params("host", "victim", "coll", "hosts", "sensor", "uptime")}
+	op = client.Op{
+		Name:   "host.instance.status.show",
+		Params: r.params("host", "victim", "coll", "hosts", "sensor", "uptime"),
+	}
 	r.call(op, &status)
 	if status.Status["uptime"] <= 0 {
 		r.t.Errorf("a sensor of the machine: %v", status)
@@ -48,8 +55,10 @@ func (r *killRig) queryMachine(root string) {
 func (r *killRig) discoverThrough(broker string) {
 	r.call(client.Op{Name: "discovery.update", Params: r.params(), Body: map[string]any{"enabled": true}}, nil)
 	a, err := r.site.StartAgent(site.AgentConfig{
-		Host: "found", Root: filepath.Join(r.dir, "found"), Buses: []string{broker},
-		Args: []string{"--discover", r.params()["org"] + "/" + r.params()["env"], "--trust", agent.TrustFirstUse},
+		Host:  "found",
+		Root:  filepath.Join(r.dir, "found"),
+		Buses: []string{broker},
+		Args:  []string{"--discover", r.params()["org"] + "/" + r.params()["env"], "--trust", agent.TrustFirstUse},
 	})
 	if err != nil {
 		r.t.Fatal(err)
@@ -62,8 +71,15 @@ func (r *killRig) discoverThrough(broker string) {
 	if pending.Items[0].Address != "" {
 		r.t.Errorf("the machine has the address %s", pending.Items[0].Address)
 	}
-	r.call(client.Op{Name: "discovery.accept", Params: r.params(), Body: spec.AcceptRequest{Codes: []string{pending.Items[0].Code}}}, nil)
-	poll.Until(r.t, "the identity of the accepted machine", func() bool { id, _ := agent.ReadIdentity(a.State); return id != nil })
+	r.call(client.Op{
+		Name:   "discovery.accept",
+		Params: r.params(),
+		Body:   spec.AcceptRequest{Codes: []string{pending.Items[0].Code}},
+	}, nil)
+	poll.Until(r.t, "the identity of the accepted machine", func() bool {
+		id, _ := agent.ReadIdentity(a.State)
+		return id != nil
+	})
 }
 
 // TestRabbitMQLostMidChange stops RabbitMQ during a change, deletes all its data, and starts it again. The
@@ -77,11 +93,16 @@ func TestRabbitMQLostMidChange(t *testing.T) {
 		t.Fatal(err)
 	}
 	r := &killRig{rig: startSite(t, site.Config{
-		Nodes: 1, Bus: fmt.Sprintf("amqp://orchestrator@127.0.0.1:%d", ports[0]), BusPasswordFile: rabbittest.PasswordFile(t),
+		Nodes:           1,
+		Bus:             fmt.Sprintf("amqp://orchestrator@127.0.0.1:%d", ports[0]),
+		BusPasswordFile: rabbittest.PasswordFile(t),
 	})}
 	b := rabbittest.StartAt(t, rabbittest.Options{Port: ports[0], Auth: "http://" + r.site.Nodes[0].Admin + "/bus/auth"})
 	a, err := r.site.StartAgent(site.AgentConfig{
-		Host: "victim", TokenFile: r.enrollToken(1), Root: filepath.Join(r.dir, "root"), Buses: []string{b.AgentURL},
+		Host:      "victim",
+		TokenFile: r.enrollToken(1),
+		Root:      filepath.Join(r.dir, "root"),
+		Buses:     []string{b.AgentURL},
 	})
 	if err != nil {
 		t.Fatal(err)
@@ -89,7 +110,10 @@ func TestRabbitMQLostMidChange(t *testing.T) {
 	r.agent = a
 	r.waitState("victim", model.HostReady)
 	var id *agent.Identity
-	poll.Until(t, "the agent's identity", func() bool { id, _ = agent.ReadIdentity(a.State); return id != nil })
+	poll.Until(t, "the agent's identity", func() bool {
+		id, _ = agent.ReadIdentity(a.State)
+		return id != nil
+	})
 	checkTap := r.tapBroker(b.URL, id.Agent)
 	r.queryMachine(a.Root)
 	r.expectMuster(0, 0, "inventory run facts -n victim --full --wait", "kernelName: linux")
@@ -124,8 +148,11 @@ func TestRabbitMQLostMidChange(t *testing.T) {
 		t.Fatal(err)
 	}
 	r.round++
-	r.set("context", "settings.update", r.params("host", "victim", "app", "lines", "key", "round"), "round", strconv.Itoa(r.round))
-	if err := poll.Wait(r.ctx, "the first line", limit, func(context.Context) (bool, error) { return count() > 0, nil }); err != nil {
+	r.set("context", "settings.update", r.params("host", "victim", "app", "lines", "key", "round"),
+		"round", strconv.Itoa(r.round))
+	if err := poll.Wait(r.ctx, "the first line", limit, func(context.Context) (bool, error) {
+		return count() > 0, nil
+	}); err != nil {
 		t.Fatal(err)
 	}
 	b.Ctl(t, "stop_app")
@@ -142,7 +169,8 @@ func TestRabbitMQLostMidChange(t *testing.T) {
 		t.Errorf("the change failed: %s", describe(last))
 	}
 	r.check(r.round)
-	t.Logf("%d of %d lines were written when the broker stopped; the change was done %.1f s after the broker's restart", done, scripts, time.Since(at).Seconds())
+	t.Logf("%d of %d lines were written when the broker stopped; the change was done %.1f s after the broker's restart",
+		done, scripts, time.Since(at).Seconds())
 	r.cancelChanges()
 }
 
@@ -174,7 +202,8 @@ func (r *killRig) cancelChanges() {
 	next := r.round + 2
 	r.round = next
 	for _, round := range []int{first, next} {
-		r.set("context", "settings.update", r.params("host", "victim", "app", "lines", "key", "round"), "round", strconv.Itoa(round))
+		r.set("context", "settings.update", r.params("host", "victim", "app", "lines", "key", "round"),
+			"round", strconv.Itoa(round))
 	}
 	line := func(round, step int) int { return r.lines()[fmt.Sprintf("%d %d", round, step)] }
 	wait := func(what string, ok func() bool) {
@@ -200,7 +229,9 @@ func (r *killRig) cancelChanges() {
 		r.t.Errorf("a change that was canceled before its start: %s", describe(ended))
 	}
 	r.call(client.Op{Name: "host.changes.cancel", Params: num(0)}, nil)
-	wait("the agent to receive the cancellation", func() bool { return strings.Contains(r.agent.Tail(), "the order was canceled") })
+	wait("the agent to receive the cancellation", func() bool {
+		return strings.Contains(r.agent.Tail(), "the order was canceled")
+	})
 	for i := range scripts {
 		open(i)
 	}
@@ -212,7 +243,8 @@ func (r *killRig) cancelChanges() {
 			want = 1
 		}
 		if got := line(first, step); got != want || line(next, step) != 0 {
-			r.t.Errorf("step %d: %d lines of the change that was canceled while it ran, expected %d, and %d of the one that was canceled before its start: %s",
+			r.t.Errorf("step %d: %d lines of the change that was canceled while it ran, expected %d, "+
+				"and %d of the one that was canceled before its start: %s",
 				step, got, want, line(next, step), describe(ended))
 		}
 	}
@@ -220,7 +252,8 @@ func (r *killRig) cancelChanges() {
 		r.t.Errorf("the change that was canceled while it ran: %s", describe(ended))
 	}
 	r.round++
-	r.set("context", "settings.update", r.params("host", "victim", "app", "lines", "key", "round"), "round", strconv.Itoa(r.round))
+	r.set("context", "settings.update", r.params("host", "victim", "app", "lines", "key", "round"),
+		"round", strconv.Itoa(r.round))
 	if changes := r.waitForChanges("victim"); changes[len(changes)-1].Failed() {
 		r.t.Errorf("the change after both: %s", describe(changes[len(changes)-1]))
 	}

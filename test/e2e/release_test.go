@@ -10,8 +10,8 @@ import (
 	"testing"
 )
 
-// TestReleaseIsReproducibleAndSigned runs make release in two clones of the last commit, which differ in path, times of files, umask and
-// time zone. It then uses the files as RELEASING.md says.
+// TestReleaseIsReproducibleAndSigned runs make release in two clones of the last commit, which differ in path, times of
+// files, umask and time zone. It then uses the files as RELEASING.md says.
 func TestReleaseIsReproducibleAndSigned(t *testing.T) {
 	targets := os.Getenv("MUSTER_RELEASE")
 	if targets == "" {

@@ -26,7 +26,11 @@ func TestRepository(t *testing.T) {
 	guest.Require(t)
 	debs := guest.NewRepo(t)
 	other := guest.NewRepo(t)
-	debs.Add(t, guest.Deb{Name: "only-in-debs", Version: "1.0", Files: map[string]string{"/usr/bin/only-in-debs": "#!/bin/sh\n"}})
+	debs.Add(t, guest.Deb{
+		Name:    "only-in-debs",
+		Version: "1.0",
+		Files:   map[string]string{"/usr/bin/only-in-debs": "#!/bin/sh\n"},
+	})
 	keys := map[string]string{}
 	for name, repo := range map[string]*guest.Repo{"right": debs, "wrong": other} {
 		text, err := os.ReadFile(repo.Sign(t))
@@ -37,8 +41,10 @@ func TestRepository(t *testing.T) {
 	}
 	n := guest.NewNetwork(t)
 	base, flags := embeddedHubs(t, n, site.Config{
-		Nodes: 1, Host: n.Address, Prefix: []string{"ip", "netns", "exec", n.Name},
-		Dial: func(_ context.Context, _, address string) (net.Conn, error) { return n.Dial(address) },
+		Nodes:  1,
+		Host:   n.Address,
+		Prefix: []string{"ip", "netns", "exec", n.Name},
+		Dial:   func(_ context.Context, _, address string) (net.Conn, error) { return n.Dial(address) },
 	})
 	r := &lbRig{rig: base, net: n}
 	const password = "repository-password"
@@ -58,18 +64,28 @@ func TestRepository(t *testing.T) {
 	r.set("organization", "settings.create", r.params(), "debsPassword", password)
 	for _, name := range []string{"wrong", "right"} {
 		r.application(repositoryApplication(name, server), map[string]string{
-			"key": keys[name], "login": "machine http://" + server + "/ login muster password ${debsPassword}\n",
+			"key":   keys[name],
+			"login": "machine http://" + server + "/ login muster password ${debsPassword}\n",
 		})
 	}
-	r.call(client.Op{Name: "host.applications.create", Params: r.params("host", lbHost), Body: map[string]string{"application": "wrong"}}, nil)
+	r.call(client.Op{
+		Name:   "host.applications.create",
+		Params: r.params("host", lbHost),
+		Body:   map[string]string{"application": "wrong"},
+	}, nil)
 	changes := r.waitForChanges(lbHost)
-	if text := describe(changes[len(changes)-1]); !strings.Contains(text, "signed with another key") || strings.Contains(text, password) {
+	if text := describe(changes[len(changes)-1]); !strings.Contains(text, "signed with another key") ||
+		strings.Contains(text, password) {
 		t.Errorf("a repository signed with another key: %s", text)
 	}
 	r.call(client.Op{Name: "host.applications.delete", Params: r.params("host", lbHost, "app", "wrong")}, nil)
 	r.waitForChanges(lbHost)
 
-	r.call(client.Op{Name: "host.applications.create", Params: r.params("host", lbHost), Body: map[string]string{"application": "right"}}, nil)
+	r.call(client.Op{
+		Name:   "host.applications.create",
+		Params: r.params("host", lbHost),
+		Body:   map[string]string{"application": "right"},
+	}, nil)
 	changes = r.waitForChanges(lbHost)
 	if last := changes[len(changes)-1]; last.Failed() {
 		t.Fatalf("the installation failed: %s", describe(last))
@@ -81,14 +97,20 @@ func TestRepository(t *testing.T) {
 	var live struct {
 		Status map[string]struct{ Location string }
 	}
-	r.call(client.Op{Name: "host.instance.status.show", Params: r.params("host", lbHost, "coll", "repos", "sensor", "Our debs")}, &live)
+	r.call(client.Op{
+		Name:   "host.instance.status.show",
+		Params: r.params("host", lbHost, "coll", "repos", "sensor", "Our debs"),
+	}, &live)
 	if !strings.HasSuffix(live.Status["Our debs"].Location, "http://"+server+"/ ./") {
 		t.Errorf("the machine's state of the repository: %+v", live)
 	}
 	r.guest.MustRun(t, "find", "/etc/apt/sources.list.d", "-name", "Our_debs*", "-delete")
 	r.waitState(lbHost, model.HostError)
 	var drift model.ComplianceError
-	r.call(client.Op{Name: "host.compliance.show", Params: r.params("host", lbHost, "app", "right", "type", "repos", "id", "Our debs")}, &drift)
+	r.call(client.Op{
+		Name:   "host.compliance.show",
+		Params: r.params("host", lbHost, "app", "right", "type", "repos", "id", "Our debs"),
+	}, &drift)
 	if drift.Type != "repoResource" || string(drift.CurrentState) != `{"name":"Our debs","present":false}` {
 		t.Errorf("the compliance error: %+v %s", drift, drift.CurrentState)
 	}
@@ -99,12 +121,20 @@ func repositoryApplication(name, server string) json.RawMessage {
 	template := map[string]any{"name": "t", "delimiter": map[string]string{"start": "${", "end": "}"}}
 	key := "/etc/apt/keyrings/" + name + ".asc"
 	doc, _ := json.Marshal(map[string]any{
-		"name":         name,
-		"repositories": []any{map[string]any{"name": "Our debs", "location": "[signed-by=" + key + "] http://" + server + "/ ./"}},
-		"packages":     []any{map[string]any{"name": "only-in-debs"}},
+		"name": name,
+		"repositories": []any{map[string]any{
+			"name":     "Our debs",
+			"location": "[signed-by=" + key + "] http://" + server + "/ ./",
+		}},
+		"packages": []any{map[string]any{"name": "only-in-debs"}},
 		"files": []any{
 			map[string]any{"name": "key", "path": key, "mode": "644", "template": template},
-			map[string]any{"name": "login", "path": filepath.Join("/etc/apt/auth.conf.d", name+".conf"), "mode": "600", "template": template},
+			map[string]any{
+				"name":     "login",
+				"path":     filepath.Join("/etc/apt/auth.conf.d", name+".conf"),
+				"mode":     "600",
+				"template": template,
+			},
 		},
 	})
 	return doc

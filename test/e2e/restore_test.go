@@ -31,7 +31,11 @@ func (r *rig) muster(args ...string) string {
 func TestRestoreWhileAgentRuns(t *testing.T) {
 	t.Parallel()
 	r := &killRig{rig: startSite(t, site.Config{Nodes: 1})}
-	a, err := r.site.StartAgent(site.AgentConfig{Host: "victim", TokenFile: r.enrollToken(1), Root: filepath.Join(r.dir, "root")})
+	a, err := r.site.StartAgent(site.AgentConfig{
+		Host:      "victim",
+		TokenFile: r.enrollToken(1),
+		Root:      filepath.Join(r.dir, "root"),
+	})
 	if err != nil {
 		t.Fatal(err)
 	}
@@ -66,7 +70,8 @@ func TestRestoreWhileAgentRuns(t *testing.T) {
 				t.Fatal(err)
 			}
 		}
-		if out := r.muster("cluster", "snapshot", "restore", file, "--yes"); strings.Count(out, "muster rollout resume|cancel|revert") != 2 {
+		if out := r.muster("cluster", "snapshot", "restore", file, "--yes"); strings.Count(out,
+			"muster rollout resume|cancel|revert") != 2 {
 			t.Errorf("the two open rollouts are not listed:\n%s", out)
 		}
 		if agentStopped {
@@ -78,7 +83,8 @@ func TestRestoreWhileAgentRuns(t *testing.T) {
 		after := r.waitForChangeCount("victim", len(before))
 		for i, c := range after {
 			if c.Failed() || c.OrderNum != before[i].OrderNum || len(c.Tasks) != len(before[i].Tasks) {
-				t.Errorf("change %d, %s, was before the restore%s\nand is now%s", c.OrderNum, c.Description, describe(before[i]), describe(c))
+				t.Errorf("change %d, %s, was before the restore%s\nand is now%s",
+					c.OrderNum, c.Description, describe(before[i]), describe(c))
 			}
 		}
 		r.check(3)
@@ -98,7 +104,11 @@ func (r *rig) checkWaitReason(host string) {
 	if out := r.muster("cluster", "status"); !strings.Contains(out, "1 agents have not reported yet") {
 		r.t.Errorf("the status does not mention the agent:\n%s", out)
 	}
-	for _, args := range [][]string{{"change", "list", "--host", host, "-o", "wide"}, {"machine", "show", host}, {"drift", "list", host}} {
+	for _, args := range [][]string{
+		{"change", "list", "--host", host, "-o", "wide"},
+		{"machine", "show", host},
+		{"drift", "list", host},
+	} {
 		out := r.muster(append(args, "-O", r.site.Org, "-E", r.site.Env)...)
 		if !strings.Contains(strings.Join(strings.Fields(out), " "), why) { // tables wrap long strings
 			r.t.Errorf("muster %s does not say why the host waits:\n%s", strings.Join(args, " "), out)

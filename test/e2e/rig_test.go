@@ -138,7 +138,11 @@ func (r *rig) application(doc json.RawMessage, texts map[string]string) {
 // install installs an application, and fails the test if one of its changes fails.
 func (r *rig) install(host, app string) {
 	r.t.Helper()
-	r.call(client.Op{Name: "host.applications.create", Params: r.params("host", host), Body: map[string]string{"application": app}}, nil)
+	r.call(client.Op{
+		Name:   "host.applications.create",
+		Params: r.params("host", host),
+		Body:   map[string]string{"application": app},
+	}, nil)
 	for _, c := range r.waitForChanges(host) {
 		if c.Failed() {
 			r.t.Fatalf("installing %s on %s: %s", app, host, describe(c))
@@ -159,7 +163,11 @@ func (r *rig) waitForChanges(host string) []model.ChangeView {
 	err := poll.Wait(r.ctx, "the changes of "+host+" to end", limit, func(context.Context) (bool, error) {
 		all = nil
 		var l struct{ Items []model.ChangeView }
-		op := client.Op{Name: "host.changes.list", Params: r.params("host", host), Query: map[string][]string{"show_processed": {"true"}}}
+		op := client.Op{
+			Name:   "host.changes.list",
+			Params: r.params("host", host),
+			Query:  map[string][]string{"show_processed": {"true"}},
+		}
 		if err := r.callAnyNode(op, &l); err != nil {
 			return false, err
 		}

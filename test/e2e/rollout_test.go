@@ -18,8 +18,8 @@ import (
 	"github.com/muster-hq/muster/test/site"
 )
 
-// deployScript records when it runs in a file that all hosts share. Files beside that make it wait or fail, and one host of
-// the fifth wave chooses to fail.
+// deployScript records when it runs in a file that all hosts share. Files beside that make it wait or fail, and one
+// host of the fifth wave chooses to fail.
 const deployScript = `#!/bin/sh
 me=$(basename "$PWD")
 echo "begin $me" >> ../runs
@@ -115,11 +115,14 @@ func (r rolloutRig) run(status int, line string, parts ...string) {
 	node := r.site.Nodes[slices.IndexFunc(r.site.Nodes, (*site.Node).Running)]
 	cmd := exec.CommandContext(r.ctx, filepath.Join(testenv.Programs(r.t), "muster"), strings.Fields(line)...)
 	cmd.Env = []string{
-		"HOME=" + r.dir, "MUSTER_API=" + node.API(), "MUSTER_USER=admin", "MUSTER_PASSWORD_FILE=" + r.site.AdminPasswordFile(), "MUSTER_ORGANIZATION=" + r.site.Org,
+		"HOME=" + r.dir, "MUSTER_API=" + node.API(), "MUSTER_USER=admin",
+		"MUSTER_PASSWORD_FILE=" + r.site.AdminPasswordFile(), "MUSTER_ORGANIZATION=" + r.site.Org,
 	}
 	out, err := cmd.CombinedOutput()
 	r.t.Logf("$ muster %s\n%s", line, out)
-	if cmd.ProcessState.ExitCode() != status || slices.ContainsFunc(parts, func(p string) bool { return !strings.Contains(string(out), p) }) {
+	if cmd.ProcessState.ExitCode() != status || slices.ContainsFunc(parts, func(p string) bool {
+		return !strings.Contains(string(out), p)
+	}) {
 		r.t.Fatalf("it ended with %v; want status %d and %q", err, status, parts)
 	}
 }

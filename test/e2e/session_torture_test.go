@@ -34,11 +34,23 @@ type copyRig struct {
 
 func startCopyRig(t *testing.T) *copyRig {
 	network := guest.NewNetwork(t)
-	r := &copyRig{network: network, machine: network.NewHost(t), root: t.TempDir(), rig: startSite(t, site.Config{
-		Nodes: 1, Host: network.Address, Prefix: []string{"ip", "netns", "exec", network.Name},
-		Dial: func(_ context.Context, _, address string) (net.Conn, error) { return network.Dial(address) },
-	})}
-	_, err := r.site.StartAgent(site.AgentConfig{Host: "web1", TokenFile: r.enrollToken(1), Root: r.root, Prefix: []string{"ip", "netns", "exec", r.machine.Name}})
+	r := &copyRig{
+		network: network,
+		machine: network.NewHost(t),
+		root:    t.TempDir(),
+		rig: startSite(t, site.Config{
+			Nodes:  1,
+			Host:   network.Address,
+			Prefix: []string{"ip", "netns", "exec", network.Name},
+			Dial:   func(_ context.Context, _, address string) (net.Conn, error) { return network.Dial(address) },
+		}),
+	}
+	_, err := r.site.StartAgent(site.AgentConfig{
+		Host:      "web1",
+		TokenFile: r.enrollToken(1),
+		Root:      r.root,
+		Prefix:    []string{"ip", "netns", "exec", r.machine.Name},
+	})
 	if err != nil {
 		t.Fatal(err)
 	}
@@ -48,7 +60,8 @@ func startCopyRig(t *testing.T) *copyRig {
 
 // upload returns a command that sends zeros to a command on the machine.
 func (r *copyRig) upload(bytes int64, command string) *exec.Cmd {
-	cmd := r.network.Command(filepath.Join(testenv.Programs(r.t), "muster"), "ssh", "root@"+r.site.Env+"/web1", "-O", r.site.Org,
+	cmd := r.network.Command(filepath.Join(testenv.Programs(r.t), "muster"), "ssh",
+		"root@"+r.site.Env+"/web1", "-O", r.site.Org,
 		"--api", r.site.Nodes[0].API(), "--user", "admin", "--password-file", r.site.AdminPasswordFile(), "--", command)
 	zeros, err := os.Open("/dev/zero")
 	if err != nil {
@@ -73,9 +86,12 @@ func TestSessionCopiesFasterThan20MBPerSecond(t *testing.T) {
 
 func TestSessionOnSlowLinkDoesNotDelayOrders(t *testing.T) {
 	r := startCopyRig(t)
-	r.application(json.RawMessage(`{"name":"a","files":[{"name":"f","path":"/f"}],"parameters":[{"key":"n","name":"n","value":0}]}`), map[string]string{"f": "${n}"})
+	r.application(
+		json.RawMessage(`{"name":"a","files":[{"name":"f","path":"/f"}],"parameters":[{"key":"n","name":"n","value":0}]}`),
+		map[string]string{"f": "${n}"})
 	r.install("web1", "a")
-	if out, err := r.network.Command("tc", "qdisc", "add", "dev", r.machine.Port, "root", "tbf", "rate", "4mbit", "burst", "16k", "latency", "50ms").CombinedOutput(); err != nil {
+	if out, err := r.network.Command("tc", "qdisc", "add", "dev", r.machine.Port, "root", "tbf", "rate",
+		"4mbit", "burst", "16k", "latency", "50ms").CombinedOutput(); err != nil {
 		t.Fatalf("%v: %s", err, out)
 	}
 	copying := r.upload(1<<30, "cat > copy")
@@ -97,8 +113,13 @@ func TestSessionOnSlowLinkDoesNotDelayOrders(t *testing.T) {
 	for n := range 11 {
 		waitForMore()
 		start := time.Now()
-		r.call(client.Op{Name: "settings.bulk", Level: "host", Params: r.params("host", "web1"), Query: url.Values{"wait": {"1m"}},
-			Body: map[string]any{"newOrUpdatedSettings": []any{map[string]any{"key": "n", "value": n + 1}}}}, nil)
+		r.call(client.Op{
+			Name:   "settings.bulk",
+			Level:  "host",
+			Params: r.params("host", "web1"),
+			Query:  url.Values{"wait": {"1m"}},
+			Body:   map[string]any{"newOrUpdatedSettings": []any{map[string]any{"key": "n", "value": n + 1}}},
+		}, nil)
 		times = append(times, time.Since(start))
 		if got, _ := os.ReadFile(filepath.Join(r.root, "f")); string(got) != fmt.Sprint(n+1) {
 			t.Fatalf("the file has %q", got)

@@ -56,7 +56,11 @@ func TestSuspendedOrganizationGetsItsChangesOnceAfterItIsResumed(t *testing.T) {
 
 // hostWithLines enrolls an agent in the site's organization, and installs the application of killApplication.
 func (r *rig) hostWithLines(host string) *killRig {
-	a, err := r.site.StartAgent(site.AgentConfig{Host: host, TokenFile: r.enrollToken(1), Root: filepath.Join(r.dir, host+"-root")})
+	a, err := r.site.StartAgent(site.AgentConfig{
+		Host:      host,
+		TokenFile: r.enrollToken(1),
+		Root:      filepath.Join(r.dir, host+"-root"),
+	})
 	if err != nil {
 		r.t.Fatal(err)
 	}
@@ -95,7 +99,8 @@ func (r *rig) changesOf(org string) (n int) {
 	return n
 }
 
-// expectSameUsageAfter compares the usage of two organizations with one host each before and after a kill, and returns the kill's result.
+// expectSameUsageAfter compares the usage of two organizations with one host each before and after a kill, and returns
+// the kill's result.
 func (r *rig) expectSameUsageAfter(kill func() func()) (restart func()) {
 	var before []model.Usage
 	start := time.Now().Add(-limit) // a sample may be late

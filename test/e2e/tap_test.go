@@ -17,8 +17,8 @@ import (
 	"github.com/muster-hq/muster/internal/poll"
 )
 
-// tapBroker binds a queue to all messages to and from an agent, as an administrator of RabbitMQ can. The returned function checks
-// that none of them has shown one of the secrets, and that the agent refuses a clear order.
+// tapBroker binds a queue to all messages to and from an agent, as an administrator of RabbitMQ can. The returned
+// function checks that none of them has shown one of the secrets, and that the agent refuses a clear order.
 func (r *killRig) tapBroker(url, agentID string) (check func(secrets ...string)) {
 	t := r.t
 	must := func(err error) {
@@ -52,7 +52,9 @@ func (r *killRig) tapBroker(url, agentID string) (check func(secrets ...string))
 			}
 			return kinds[wire.KindPresence]
 		})
-		for _, kind := range []wire.Kind{wire.KindOrder, wire.KindResult, wire.KindQuery, wire.KindAnswer, wire.KindCollect, wire.KindDocument} {
+		for _, kind := range []wire.Kind{
+			wire.KindOrder, wire.KindResult, wire.KindQuery, wire.KindAnswer, wire.KindCollect, wire.KindDocument,
+		} {
 			if !kinds[kind] {
 				t.Errorf("the tap has no message of the kind %s", kind)
 			}

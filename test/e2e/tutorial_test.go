@@ -13,8 +13,8 @@ import (
 	"github.com/muster-hq/muster/test/site"
 )
 
-// TestClusterTutorialWorksOnFourMachines runs each block of the tutorial on the machines that its first line names. Only scp is
-// replaced, since the guests have no SSH server.
+// TestClusterTutorialWorksOnFourMachines runs each block of the tutorial on the machines that its first line names.
+// Only scp is replaced, since the guests have no SSH server.
 func TestClusterTutorialWorksOnFourMachines(t *testing.T) {
 	t.Parallel()
 	machines := tutorialMachines(t)
@@ -79,7 +79,8 @@ DEBIAN_FRONTEND=noninteractive apt-get install -y -q -o Dpkg::Options::=--force-
 func runTutorialBlock(t *testing.T, machines map[string]*guest.Guest, name string, b pages.Block) string {
 	t.Helper()
 	g := machines[name]
-	out, err := g.Run("timeout", "300", "bash", "-e", "-o", "pipefail", "-c", "export HOME=/root; cd; scp() { :; }\n"+b.Text)
+	out, err := g.Run("timeout", "300", "bash", "-e", "-o", "pipefail", "-c",
+		"export HOME=/root; cd; scp() { :; }\n"+b.Text)
 	if err != nil {
 		log, _ := g.Run("journalctl", "--no-pager", "-o", "cat", "-n", "40", "-u", "muster*")
 		t.Fatalf("%s on %s: %v\n%s", b, name, err, log)

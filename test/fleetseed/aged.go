@@ -35,11 +35,12 @@ func agedApplications() []string {
 	return []string{"web", "db", "cache", "queue", "mail", "logs", "backup", "monitor"}
 }
 
-// Aged is an organization whose hosts get history on a simulated clock. Each has 8 applications with 3 files of 2 KB, facts, packages
-// that change each week, an answer like Facter's each day, 2 changes a day, and a drift every 25 days.
+// Aged is an organization whose hosts get history on a simulated clock. Each has 8 applications with 3 files of 2 KB,
+// facts, packages that change each week, an answer like Facter's each day, 2 changes a day, and a drift every 25 days.
 //
-// The hosts of the environment prod get their changes from settings, with rollouts and audit records. Those of staging get copies of
-// these changes with their own files and catalogs, and of the earlier versions of documents. That takes a quarter of the time.
+// The hosts of the environment prod get their changes from settings, with rollouts and audit records. Those of staging
+// get copies of these changes with their own files and catalogs, and of the earlier versions of documents. That takes a
+// quarter of the time.
 type Aged struct {
 	store   *Offline
 	org     string
@@ -49,7 +50,8 @@ type Aged struct {
 	day     int
 }
 
-// NewAged creates an organization with hosts that have applied their applications. The first planned of them are in prod.
+// NewAged creates an organization with hosts that have applied their applications. The first planned of them are in
+// prod.
 func NewAged(ctx context.Context, store *Offline, name string, hosts, planned int) (*Aged, error) {
 	a := &Aged{store: store, planned: planned, hosts: make([]*model.HostRow, hosts)}
 	if err := store.Update(ctx, func(tx *state.Tx) error { return a.createShared(tx, name) }); err != nil {
@@ -127,8 +129,15 @@ func (a *Aged) enroll(tx *state.Tx, i int) (err error) {
 	if err := inventory.Put(tx, h, model.DocumentFacts, factsOf(i)); err != nil {
 		return err
 	}
-	_, err = orchestrate.Enroll(tx, orchestrate.Enrollment{TokenID: env, AgentID: agentOf(h), PublicKey: publicKey(h.ID), SealingKey: publicKey(env), Name: h.Name})
-	return errors.Join(err, agents.RecordPresence(tx, []agents.Transition{{AgentID: agentOf(h), Up: true, Version: "1.10.0", Journal: "J"}}))
+	_, err = orchestrate.Enroll(tx, orchestrate.Enrollment{
+		TokenID:    env,
+		AgentID:    agentOf(h),
+		PublicKey:  publicKey(h.ID),
+		SealingKey: publicKey(env),
+		Name:       h.Name,
+	})
+	return errors.Join(err,
+		agents.RecordPresence(tx, []agents.Transition{{AgentID: agentOf(h), Up: true, Version: "1.10.0", Journal: "J"}}))
 }
 
 // work lets the agent of a host carry out all its changes. There must be one.
@@ -153,7 +162,13 @@ func (a *Aged) work(ctx context.Context, i int) error {
 				if task.Fail != "" {
 					return errors.New(task.Fail)
 				}
-				outcomes[n] = agents.StepOutcome{Step: n, OK: true, Changed: true, Started: tx.Now().UnixMilli(), Ended: tx.Now().UnixMilli() + 40}
+				outcomes[n] = agents.StepOutcome{
+					Step:    n,
+					OK:      true,
+					Changed: true,
+					Started: tx.Now().UnixMilli(),
+					Ended:   tx.Now().UnixMilli() + 40,
+				}
 			}
 			return agents.RecordResult(tx, agentOf(h), order.ID, outcomes)
 		})
@@ -202,11 +217,17 @@ func (a *Aged) changeSetting(ctx context.Context, n int) error {
 	err := a.store.Update(ctx, func(tx *state.Tx) error {
 		tx.SetActor("admin")
 		owner := model.Owner{Level: model.LevelEnvironment, OrgID: a.org, ID: a.envs[0]}
-		if err := orchestrate.BulkSettings(tx, owner, []model.Setting{{Key: key, Value: model.ToJSON(1000 + n)}}, true, orchestrate.Trigger{Handlers: true}); err != nil {
+		if err := orchestrate.BulkSettings(tx, owner, []model.Setting{{Key: key, Value: model.ToJSON(1000 + n)}},
+			true, orchestrate.Trigger{Handlers: true}); err != nil {
 			return err
 		}
 		_, err := orchestrate.BeginRollout(tx, orchestrate.NewRollout(tx, a.org), model.Waves{})
-		return errors.Join(err, notify.Audit(tx, a.org, model.AuditRecord{Actor: "admin", Request: model.NewID(), Action: "settings.update", Message: "Set " + key}))
+		return errors.Join(err, notify.Audit(tx, a.org, model.AuditRecord{
+			Actor:   "admin",
+			Request: model.NewID(),
+			Action:  "settings.update",
+			Message: "Set " + key,
+		}))
 	})
 	for more, planner := true, orchestrate.NewPlanner(a.store); more && err == nil; {
 		_, more, err = planner.Step(ctx)
@@ -222,12 +243,20 @@ func (a *Aged) changeSetting(ctx context.Context, n int) error {
 	change, _ := state.Find[model.Change](view, model.ChangeNumbered(a.hosts[0].ID, counter.Next-1))
 	order, _ := state.Get[model.Order](view, change.Order)
 	catalog, _ := state.Content(view, a.org, change.Catalogs[0].Digest)
-	original := original{change: change, order: order, catalog: catalog, host: Name(0), file: lookup.WithTasks(view, change).Tasks[0].Content}
+	original := original{
+		change:  change,
+		order:   order,
+		catalog: catalog,
+		host:    Name(0),
+		file:    lookup.WithTasks(view, change).Tasks[0].Content,
+	}
 	original.text, _ = state.Content(view, a.org, original.file)
 	if !bytes.Contains(original.text, []byte(original.host)) {
 		return fmt.Errorf("the first task of %q writes no file with the name of its host", change.Description)
 	}
-	return a.eachHost(ctx, a.planned, len(a.hosts), func(tx *state.Tx, i int) error { return original.copyTo(tx, a.hosts[i]) })
+	return a.eachHost(ctx, a.planned, len(a.hosts), func(tx *state.Tx, i int) error {
+		return original.copyTo(tx, a.hosts[i])
+	})
 }
 
 // original is a change that is done, with what it refers to.
@@ -275,22 +304,36 @@ func (a *Aged) report(tx *state.Tx, i int) error {
 	}
 	if since := (a.day + i) % 25; since < 2 {
 		drift := agents.Observation{
-			Origin: model.Origin{Application: "web", Type: model.TypeFiles, Name: "a"}, Collection: model.TypeFiles, Resource: "/etc/web/a",
-			Sequence: uint64(a.day + 1), Compliant: since == 1, At: tx.Now(), //nolint:gosec // not negative
-			Expected: json.RawMessage(`{"mode":"0644"}`), Observed: json.RawMessage(`{"mode":"0600"}`),
+			Origin:     model.Origin{Application: "web", Type: model.TypeFiles, Name: "a"},
+			Collection: model.TypeFiles,
+			Resource:   "/etc/web/a",
+			Sequence:   uint64(a.day + 1),
+			Compliant:  since == 1,
+			At:         tx.Now(), //nolint:gosec // not negative
+			Expected:   json.RawMessage(`{"mode":"0644"}`),
+			Observed:   json.RawMessage(`{"mode":"0600"}`),
 		}
-		err = errors.Join(err, agents.RecordAlert(tx, agentOf(h), drift, agents.ComplianceLimits{Errors: 1000, Bytes: 1 << 20}))
+		err = errors.Join(err,
+			agents.RecordAlert(tx, agentOf(h), drift, agents.ComplianceLimits{Errors: 1000, Bytes: 1 << 20}))
 	}
 	return err
 }
 
-// copyVersion adds the version that a host's document has last replaced to the history of another host, which keeps its latest value.
+// copyVersion adds the version that a host's document has last replaced to the history of another host, which keeps its
+// latest value.
 func copyVersion(tx *state.Tx, from, to *model.HostRow, command string) error {
 	source, _ := inventory.Get(tx.Before(), from.ID, command)
 	own, _ := inventory.Get(tx, to.ID, command)
 	head, _ := state.Get[model.DocumentHistory](tx.Before(), source.History)
 	last, _ := state.Get[model.DocumentVersionRow](tx.Before(), model.DocumentVersionKey(head.ID, head.Latest-1))
-	d := &model.DocumentRow{OrgID: to.OrgID, HostID: to.ID, Command: command, Latest: own.Latest, Checked: source.Checked, History: cmp.Or(own.History, model.NewID())}
+	d := &model.DocumentRow{
+		OrgID:   to.OrgID,
+		HostID:  to.ID,
+		Command: command,
+		Latest:  own.Latest,
+		Checked: source.Checked,
+		History: cmp.Or(own.History, model.NewID()),
+	}
 	d.Latest.Version = source.Latest.Version
 	d.Latest.Execution = source.Latest.Execution
 	history := *head

@@ -9,7 +9,8 @@ import (
 	"github.com/muster-hq/muster/fsm/model"
 )
 
-const syllables = "acl apt attr audit bind blk cap crypt curl dbus edit elf expat ffi font gcc gdbm glib gmp gnu gpg icu idn jpeg json kmod krb " +
+const syllables = "acl apt attr audit bind blk cap crypt curl dbus edit elf expat ffi font gcc gdbm glib gmp gnu " +
+	"gpg icu idn jpeg json kmod krb " +
 	"ldap lzma magic mount net nss pam pcre perl png proc py read sasl sec sql ssh ssl sys tiff udev uuid xml yaml zstd"
 
 // words returns a source of names and numbers that is the same for the same seed.
@@ -20,7 +21,8 @@ func words(seed int) (*rand.Rand, func() string) {
 	return r, func() string { return parts[r.IntN(len(parts))] + parts[r.IntN(len(parts))] }
 }
 
-// packagesOf returns the 600 to 1,500 packages of a host after some weeks. Five are its own, and eight get an upgrade each week.
+// packagesOf returns the 600 to 1,500 packages of a host after some weeks. Five are its own, and eight get an upgrade
+// each week.
 func packagesOf(host, week int) []byte {
 	r, word := words(0)
 	count := 600 + host*37%900
@@ -39,8 +41,8 @@ func packagesOf(host, week int) []byte {
 	return append(out, '}')
 }
 
-// facterOf returns an answer of about 12 KB like that of Facter. A tenth of its keys are the host's own, and a tenth of its values
-// change each day.
+// facterOf returns an answer of about 12 KB like that of Facter. A tenth of its keys are the host's own, and a tenth of
+// its values change each day.
 func facterOf(host, day int) []byte {
 	_, word := words(0)
 	own, _ := words(1 + host)
@@ -65,8 +67,11 @@ func facterOf(host, day int) []byte {
 // factsOf returns the facts of a host.
 func factsOf(host int) []byte {
 	return model.ToJSON(map[string]any{
-		"hostname": Name(host), "os": "debian", "osVersion": strconv.Itoa(12 + host%2), "cpus": 2 << (host % 3),
-		"address": fmt.Sprintf("10.0.%d.%d", host/250, 1+host%250),
+		"hostname":  Name(host),
+		"os":        "debian",
+		"osVersion": strconv.Itoa(12 + host%2),
+		"cpus":      2 << (host % 3),
+		"address":   fmt.Sprintf("10.0.%d.%d", host/250, 1+host%250),
 	})
 }
 

@@ -8,8 +8,8 @@ import (
 	"github.com/muster-hq/muster/fsm/state"
 )
 
-// Filtered is an engine for empty directories that keeps a filter of all keys in 256 MiB of memory. Seeding mostly looks up keys that do
-// not exist yet, which then needs no disk.
+// Filtered is an engine for empty directories that keeps a filter of all keys in 256 MiB of memory. Seeding mostly
+// looks up keys that do not exist yet, which then needs no disk.
 type Filtered struct{ state.Engine }
 
 // Open implements state.Engine.

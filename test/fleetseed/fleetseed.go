@@ -1,5 +1,5 @@
-// Package fleetseed fills an organization with many hosts for benchmarks and tests. It writes their rows directly, since
-// thousands of agents would take minutes to enroll.
+// Package fleetseed fills an organization with many hosts for benchmarks and tests. It writes their rows directly,
+// since thousands of agents would take minutes to enroll.
 package fleetseed
 
 import (
@@ -42,9 +42,9 @@ func Environment(i int) string {
 
 func role(i int) string { return []string{"web", "web", "db", "cache"}[i%4] }
 
-// Seed adds the environments prod and staging, the applications web, db and cache, and hosts to an organization. Each host has
-// the application in its name, the label tier, a change, facts, packages and an agent. Of 100 hosts, 2 have failed, 5 have drifted and
-// 2 are offline. The agents do not run, so a leader soon finds all of them offline.
+// Seed adds the environments prod and staging, the applications web, db and cache, and hosts to an organization. Each
+// host has the application in its name, the label tier, a change, facts, packages and an agent. Of 100 hosts, 2 have
+// failed, 5 have drifted and 2 are offline. The agents do not run, so a leader soon finds all of them offline.
 func Seed(ctx context.Context, store state.Updater, organization string, hosts int) error {
 	s := &seeder{ids: map[string]string{}}
 	for patch := range min(hosts, 20) {
@@ -109,17 +109,46 @@ func (s *seeder) createShared(tx *state.Tx, organization string) error {
 }
 
 func (s *seeder) createHost(tx *state.Tx, i int) error {
-	h := &model.HostRow{Object: model.NewObject(s.orgID, s.ids[Environment(i)], Name(i)), Labels: model.Labels{"tier": role(i)}}
-	agent := &model.Agent{ID: model.NewID(), OrgID: s.orgID, EnvID: h.EnvID(), HostID: h.ID, PublicKey: make([]byte, ed25519.PublicKeySize), Enrolled: tx.Now()}
+	h := &model.HostRow{
+		Object: model.NewObject(s.orgID, s.ids[Environment(i)], Name(i)),
+		Labels: model.Labels{"tier": role(i)},
+	}
+	agent := &model.Agent{
+		ID:        model.NewID(),
+		OrgID:     s.orgID,
+		EnvID:     h.EnvID(),
+		HostID:    h.ID,
+		PublicKey: make([]byte, ed25519.PublicKeySize),
+		Enrolled:  tx.Now(),
+	}
 	variant := i % len(s.packages)
-	packages := model.DocumentVersion{Execution: model.Execution{At: tx.Now()}, Version: 1, Format: "json", Digest: s.digests[variant], Size: len(s.packages[variant])}
+	packages := model.DocumentVersion{
+		Execution: model.Execution{At: tx.Now()},
+		Version:   1,
+		Format:    "json",
+		Digest:    s.digests[variant],
+		Size:      len(s.packages[variant]),
+	}
 	err := errors.Join(
 		state.Put(tx, h),
 		state.Put(tx, &model.ContextRow{ID: model.NewID(), OrgID: s.orgID, HostID: h.ID, AppID: s.ids[role(i)], Version: 1}),
-		state.Put(tx, &model.InstanceRow{ID: model.NewID(), OrgID: s.orgID, HostID: h.ID, Version: 1, State: model.InstanceRunning, Created: tx.Now()}),
+		state.Put(tx, &model.InstanceRow{
+			ID:      model.NewID(),
+			OrgID:   s.orgID,
+			HostID:  h.ID,
+			Version: 1,
+			State:   model.InstanceRunning,
+			Created: tx.Now(),
+		}),
 		state.Put(tx, agent),
 		state.Put(tx, &model.Presence{AgentID: agent.ID, Up: i%50 != 3, Since: tx.Now(), Version: "1.10.0"}),
-		state.Put(tx, &model.DocumentRow{OrgID: s.orgID, HostID: h.ID, Command: model.DocumentPackages, Latest: packages, Checked: packages.Execution}),
+		state.Put(tx, &model.DocumentRow{
+			OrgID:   s.orgID,
+			HostID:  h.ID,
+			Command: model.DocumentPackages,
+			Latest:  packages,
+			Checked: packages.Execution,
+		}),
 		inventory.Put(tx, h, model.DocumentFacts, factsOf(i)),
 		putChange(tx, h, i%50 == 2),
 	)
@@ -132,7 +161,12 @@ func (s *seeder) createHost(tx *state.Tx, i int) error {
 
 // putChange gives a host a change that is done.
 func putChange(tx *state.Tx, h *model.HostRow, failed bool) error {
-	tasks := []model.Task{{Description: "Apply service nginx", Collection: model.TypeServices, Resource: "nginx", Verb: "apply"}}
+	tasks := []model.Task{{
+		Description: "Apply service nginx",
+		Collection:  model.TypeServices,
+		Resource:    "nginx",
+		Verb:        "apply",
+	}}
 	digest, err := state.PutContent(tx, h.OrgID, model.ToJSON(tasks))
 	tasks[0].Status = model.TaskOK
 	if failed {
@@ -140,8 +174,14 @@ func putChange(tx *state.Tx, h *model.HostRow, failed bool) error {
 		tasks[0].Error = "exit status 1"
 	}
 	change := &model.Change{
-		ID: model.NewID(), OrgID: h.OrgID, HostID: h.ID, Description: "Install application", Created: tx.Now(), Done: true,
-		Catalogs: []model.Catalog{{Digest: digest, Tasks: 1}}, Tasks: tasks,
+		ID:          model.NewID(),
+		OrgID:       h.OrgID,
+		HostID:      h.ID,
+		Description: "Install application",
+		Created:     tx.Now(),
+		Done:        true,
+		Catalogs:    []model.Catalog{{Digest: digest, Tasks: 1}},
+		Tasks:       tasks,
 	}
 	change.StoreResults()
 	return errors.Join(err, state.Put(tx, change), state.Put(tx, &model.ChangeCounter{HostID: h.ID, Next: 1}))

@@ -21,8 +21,8 @@ import (
 	"github.com/muster-hq/muster/test/site"
 )
 
-// EditSite changes the state of a running site: it saves a snapshot, lets edit write to it, and restores it. bin is the directory
-// with the built programs.
+// EditSite changes the state of a running site: it saves a snapshot, lets edit write to it, and restores it. bin is the
+// directory with the built programs.
 func EditSite(ctx context.Context, s *site.Site, bin string, edit func(state.Updater) error) error {
 	o, err := Open(ctx, s, bin, state.Options{}, time.Now())
 	if err != nil {
@@ -43,8 +43,8 @@ type Offline struct {
 	logBytes int64
 }
 
-// Open copies the state of a running site, and sets its clock to now, which may be in the past. It sets the tables and keys of options.
-// Close the result.
+// Open copies the state of a running site, and sets its clock to now, which may be in the past. It sets the tables and
+// keys of options. Close the result.
 func Open(ctx context.Context, s *site.Site, bin string, options state.Options, now time.Time) (*Offline, error) {
 	admin, err := s.Client(0)
 	if err != nil {
@@ -124,7 +124,8 @@ func Restore(ctx context.Context, s *site.Site, snapshot *os.File) (err error) {
 		return err
 	}
 	restore := client.Op{Name: "cluster.snapshot.restore", Query: url.Values{"cluster": {status.Cluster}}}
-	if err := admin.Stream(ctx, restore, io.NewSectionReader(snapshot, 0, info.Size()), info.Size(), io.Discard); err != nil {
+	if err := admin.Stream(ctx, restore, io.NewSectionReader(snapshot, 0, info.Size()),
+		info.Size(), io.Discard); err != nil {
 		return err
 	}
 	for i := range s.Nodes {
@@ -138,7 +139,8 @@ func Restore(ctx context.Context, s *site.Site, snapshot *os.File) (err error) {
 // exportKeys returns the cluster's keys, which decrypt its snapshots.
 func exportKeys(ctx context.Context, s *site.Site, bin string) (*seal.Keyring, error) {
 	file := filepath.Join(s.Nodes[0].Dir, "exported-keys")
-	export := exec.CommandContext(ctx, filepath.Join(bin, "muster"), "cluster", "key", "export", file, "--clear", "--data", filepath.Join(s.Nodes[0].Dir, "data"))
+	export := exec.CommandContext(ctx, filepath.Join(bin, "muster"), "cluster", "key", "export", file,
+		"--clear", "--data", filepath.Join(s.Nodes[0].Dir, "data"))
 	if out, err := export.CombinedOutput(); err != nil {
 		return nil, fmt.Errorf("export the cluster's keys: %w: %s", err, out)
 	}

@@ -18,7 +18,12 @@ import (
 
 // Tools returns the programs that Boot and Network need, with the Debian packages that contain them.
 func Tools() map[string]string {
-	return map[string]string{"mmdebstrap": "mmdebstrap", "systemd-nspawn": "systemd-container", "ip": "iproute2", "nsenter": "util-linux"}
+	return map[string]string{
+		"mmdebstrap":     "mmdebstrap",
+		"systemd-nspawn": "systemd-container",
+		"ip":             "iproute2",
+		"nsenter":        "util-linux",
+	}
 }
 
 // Require skips the test, with the reason, unless guests can be booted here. With CI=true it fails the test
@@ -67,7 +72,8 @@ func unavailableReason() string {
 		}
 	}
 	target := filepath.Join(dir, "m")
-	err = unix.Mount("overlay", target, "overlay", 0, fmt.Sprintf("lowerdir=%[1]s/l,upperdir=%[1]s/u,workdir=%[1]s/w", dir))
+	err = unix.Mount("overlay", target, "overlay", 0,
+		fmt.Sprintf("lowerdir=%[1]s/l,upperdir=%[1]s/u,workdir=%[1]s/w", dir))
 	if err != nil {
 		return fmt.Sprintf("overlay mounts do not work in %s: %v", os.TempDir(), err)
 	}
@@ -98,7 +104,8 @@ func BaseRoot() (string, error) {
 		return "", fmt.Errorf("lock: %w", err)
 	}
 	suite := osrelease.Read("")["VERSION_CODENAME"]
-	target := filepath.Join(dir, fmt.Sprintf("%s-%s-%08x", suite, time.Now().UTC().Format("20060102"), crc32.ChecksumIEEE([]byte(basePackages))))
+	target := filepath.Join(dir,
+		fmt.Sprintf("%s-%s-%08x", suite, time.Now().UTC().Format("20060102"), crc32.ChecksumIEEE([]byte(basePackages))))
 	if _, err := os.Stat(target); err == nil {
 		return target, nil
 	}

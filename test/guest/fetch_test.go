@@ -28,7 +28,8 @@ func TestFetchDownloadsDebianPackages(t *testing.T) {
 	g := Boot(t, Options{Network: n, OutboundOnly: true})
 	r.UseURL(t, g, "http://"+l.Addr().String()+"/")
 	g.MustRun(t, "apt-get", "-q", "update")
-	g.MustRun(t, "env", "DEBIAN_FRONTEND=noninteractive", "apt-get", "-y", "-q", "--no-install-recommends", "install", "nginx-light")
+	g.MustRun(t, "env", "DEBIAN_FRONTEND=noninteractive", "apt-get", "-y", "-q",
+		"--no-install-recommends", "install", "nginx-light")
 	c, err := g.Dial("127.0.0.1:80")
 	if err != nil {
 		t.Fatal(err)

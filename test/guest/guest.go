@@ -157,7 +157,8 @@ func (g *Guest) start(dir string, argv []string) error {
 // launch starts the command that start has prepared.
 func (g *Guest) launch() error {
 	g.nspawn = exec.Command(g.argv[0], g.argv[1:]...)
-	g.nspawn.Env = append(os.Environ(), "SYSTEMD_NSPAWN_API_VFS_WRITABLE=network") // /proc/sys/net: each guest has its own network
+	// /proc/sys/net: each guest has its own network
+	g.nspawn.Env = append(os.Environ(), "SYSTEMD_NSPAWN_API_VFS_WRITABLE=network")
 	g.nspawn.Stdout = g.log
 	g.nspawn.Stderr = g.log
 	g.nspawn.SysProcAttr = &syscall.SysProcAttr{Setsid: true, Pdeathsig: syscall.SIGKILL}
@@ -247,7 +248,12 @@ func (g *Guest) Bus() string {
 func (g *Guest) Command(argv ...string) *exec.Cmd {
 	cmd := exec.Command("nsenter", append([]string{"-t", strconv.Itoa(g.pid), "-a", "--"}, argv...)...)
 	cmd.Dir = "/"
-	cmd.Env = []string{"PATH=/usr/local/sbin:/usr/local/bin:/usr/sbin:/usr/bin:/sbin:/bin", "HOME=/root", "LC_ALL=C.UTF-8", "TERM=dumb"}
+	cmd.Env = []string{
+		"PATH=/usr/local/sbin:/usr/local/bin:/usr/sbin:/usr/bin:/sbin:/bin",
+		"HOME=/root",
+		"LC_ALL=C.UTF-8",
+		"TERM=dumb",
+	}
 	return cmd
 }
 
@@ -314,8 +320,10 @@ func (g *Guest) RunInside(t *testing.T) {
 	}
 	const name = "/usr/local/bin/inside.test"
 	g.Put(t, self, name, 0o755)
-	cmd := g.Command(name, "-test.v", "-test.run", "^"+t.Name()+"$", "-test.timeout", flag.Lookup("test.timeout").Value.String())
-	cmd.Env = append(cmd.Env, insideVariable+"=1", "CI="+os.Getenv("CI"), "MUSTER_ALL_FAULTS="+os.Getenv("MUSTER_ALL_FAULTS"))
+	cmd := g.Command(name, "-test.v", "-test.run", "^"+t.Name()+"$", "-test.timeout",
+		flag.Lookup("test.timeout").Value.String())
+	cmd.Env = append(cmd.Env, insideVariable+"=1", "CI="+os.Getenv("CI"),
+		"MUSTER_ALL_FAULTS="+os.Getenv("MUSTER_ALL_FAULTS"))
 	var out bytes.Buffer
 	cmd.Stdout = &out
 	cmd.Stderr = &out

@@ -51,7 +51,11 @@ func TestGuestAllowsOnlyOutboundConnections(t *testing.T) {
 func TestGuestInstallsFromRepo(t *testing.T) {
 	t.Parallel()
 	r := NewRepo(t)
-	r.Add(t, Deb{Name: "hello-test", Version: "1.0", Files: map[string]string{"/usr/bin/hello-test": "#!/bin/sh\necho hi\n"}})
+	r.Add(t, Deb{
+		Name:    "hello-test",
+		Version: "1.0",
+		Files:   map[string]string{"/usr/bin/hello-test": "#!/bin/sh\necho hi\n"},
+	})
 	g := Boot(t, Options{})
 	r.Use(t, g)
 	g.MustRun(t, "apt-get", "-q", "update")

@@ -7,7 +7,8 @@ import (
 // Init is the service manager of a guest, by the name of its Debian package.
 type Init string
 
-// The service managers. Guests with OpenRC or System V also have BusyBox, and the programs of cron and systemd, which do not run.
+// The service managers. Guests with OpenRC or System V also have BusyBox, and the programs of cron and systemd, which
+// do not run.
 const (
 	Systemd Init = ""
 	OpenRC  Init = "openrc"
@@ -17,7 +18,8 @@ const (
 // bootedFile exists in a guest without systemd when its runlevel is reached.
 const bootedFile = "/run/booted"
 
-// replaceInit replaces systemd by sysvinit and the package $1. A container needs no consoles, and no scripts for hardware and disks.
+// replaceInit replaces systemd by sysvinit and the package $1. A container needs no consoles, and no scripts for
+// hardware and disks.
 const replaceInit = `
 printf '#!/bin/sh\nexit 101\n' >/usr/sbin/policy-rc.d
 chmod +x /usr/sbin/policy-rc.d
@@ -35,7 +37,8 @@ echo 'up:2:once:/bin/touch ` + bootedFile + `' >>/etc/inittab
 echo 'off:0:wait:/sbin/halt -fdn' >>/etc/inittab
 `
 
-// layers returns the lower directories of a guest's overlay. The layer of a service manager is built once for each base root.
+// layers returns the lower directories of a guest's overlay. The layer of a service manager is built once for each base
+// root.
 func (i Init) layers(base string) (string, error) {
 	if i == Systemd {
 		return base, nil

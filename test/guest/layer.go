@@ -13,14 +13,15 @@ import (
 	"golang.org/x/sys/unix"
 )
 
-// withLayer returns the lower directories of an overlay that is the base root after a script, which gets name as $1. The script
-// runs once for each base root; other processes wait for it.
+// withLayer returns the lower directories of an overlay that is the base root after a script, which gets name as $1.
+// The script runs once for each base root; other processes wait for it.
 func withLayer(base, name, script string) (string, error) {
 	layer, err := buildOnce(base, name, script, func(layer string) error { return createLayer(layer, base, name, script) })
 	return layer + ":" + base, err
 }
 
-// buildOnce returns a directory beside the base root, which build creates once for each name and input. Other processes wait for it.
+// buildOnce returns a directory beside the base root, which build creates once for each name and input. Other processes
+// wait for it.
 func buildOnce(base, name, input string, build func(target string) error) (string, error) {
 	dir := fmt.Sprintf("%s-%s-%08x", base, name, crc32.ChecksumIEEE([]byte(input)))
 	if err := os.MkdirAll(dir, 0o755); err != nil {
@@ -55,7 +56,8 @@ func createLayer(layer, base, name, script string) error {
 	return errors.Join(os.RemoveAll(upper+"/etc/apt"), os.Rename(upper, layer))
 }
 
-// runOnOverlay runs a script on an overlay of lower, with the host's network. It returns the directory below dir that has the changes.
+// runOnOverlay runs a script on an overlay of lower, with the host's network. It returns the directory below dir that
+// has the changes.
 func runOnOverlay(dir, lower, script string, args ...string) (upper string, err error) {
 	root := dir + "/root"
 	upper = dir + "/upper"
@@ -63,7 +65,8 @@ func runOnOverlay(dir, lower, script string, args ...string) (upper string, err 
 	if err := errors.Join(os.Mkdir(root, 0o755), os.Mkdir(upper, 0o755), os.Mkdir(work, 0o755)); err != nil {
 		return "", err
 	}
-	if err := unix.Mount("overlay", root, "overlay", 0, "lowerdir="+lower+",upperdir="+upper+",workdir="+work); err != nil {
+	if err := unix.Mount("overlay", root, "overlay", 0,
+		"lowerdir="+lower+",upperdir="+upper+",workdir="+work); err != nil {
 		return "", fmt.Errorf("mount the overlay: %w", err)
 	}
 	defer func() { err = errors.Join(err, unix.Unmount(root, unix.MNT_DETACH)) }()
@@ -72,7 +75,8 @@ func runOnOverlay(dir, lower, script string, args ...string) (upper string, err 
 	}
 	copyProxySettings(root)
 	// Packages send signals to process 1, which must not be the host's.
-	cmd := exec.Command("unshare", append([]string{"--pid", "--fork", "--mount", "--uts", "chroot", root, "sh", "-ec", script, "sh"}, args...)...)
+	cmd := exec.Command("unshare",
+		append([]string{"--pid", "--fork", "--mount", "--uts", "chroot", root, "sh", "-ec", script, "sh"}, args...)...)
 	cmd.Env = append(os.Environ(), "DEBIAN_FRONTEND=noninteractive")
 	if out, err := cmd.CombinedOutput(); err != nil {
 		return "", fmt.Errorf("%w\n%s", err, out[max(0, len(out)-2048):])

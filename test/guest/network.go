@@ -99,7 +99,8 @@ func (n *Network) addHost(h *Host) error {
 		"netns add "+h.Name,
 		"link add "+h.Port+" netns "+n.Name+" type veth peer name eth0 netns "+h.Name,
 		"-n "+n.Name+" link set "+h.Port+" master br0 up",
-		"-n "+h.Name+" addr add "+h.Address+"/24 brd + dev eth0", // without a broadcast address, systemd-networkd replaces it endlessly
+		// Without a broadcast address, systemd-networkd replaces it endlessly.
+		"-n "+h.Name+" addr add "+h.Address+"/24 brd + dev eth0",
 		"-n "+h.Name+" link set eth0 up",
 		"-n "+h.Name+" link set lo up",
 		"-n "+h.Name+" route add default via "+ownAddress,
@@ -156,7 +157,9 @@ func (n *Network) Dial(address string) (net.Conn, error) {
 
 // Dial connects from inside the guest, for example to its own 127.0.0.1:80.
 func (g *Guest) Dial(address string) (net.Conn, error) {
-	return InNamespace(fmt.Sprintf("/proc/%d/ns/net", g.pid), func() (net.Conn, error) { return net.Dial("tcp4", address) })
+	return InNamespace(fmt.Sprintf("/proc/%d/ns/net", g.pid), func() (net.Conn, error) {
+		return net.Dial("tcp4", address)
+	})
 }
 
 // InNamespace calls do on a thread that is in another network namespace meanwhile. A socket stays in the

@@ -62,14 +62,16 @@ func (r *Repo) build(t testing.TB, d Deb) {
 	if err := d.unpack(tree); err != nil {
 		t.Fatalf("package %s: %v", d.Name, err)
 	}
-	file := filepath.Join(r.Dir, fmt.Sprintf("%s_%s_%s.deb", d.Name, strings.ReplaceAll(d.Version, ":", "%3a"), d.Architecture))
+	file := filepath.Join(r.Dir,
+		fmt.Sprintf("%s_%s_%s.deb", d.Name, strings.ReplaceAll(d.Version, ":", "%3a"), d.Architecture))
 	if out, err := exec.Command("dpkg-deb", "--root-owner-group", "-b", tree, file).CombinedOutput(); err != nil {
 		t.Fatalf("dpkg-deb: %v\n%s", err, out)
 	}
 }
 
 func (d Deb) unpack(tree string) error {
-	control := fmt.Sprintf("Package: %s\nVersion: %s\nArchitecture: %s\nMaintainer: Test <test@example.com>\nDescription: made by a test\n",
+	control := fmt.Sprintf(
+		"Package: %s\nVersion: %s\nArchitecture: %s\nMaintainer: Test <test@example.com>\nDescription: made by a test\n",
 		d.Name, d.Version, d.Architecture)
 	for _, line := range d.Control {
 		control += line + "\n"
@@ -161,7 +163,8 @@ func fetched(names []string) (string, error) {
 		if err := cmp.Or(os.RemoveAll(fresh.Dir), os.Mkdir(fresh.Dir, 0o755)); err != nil {
 			return err
 		}
-		if err := Download(fresh.Dir, `apt-get -qy --no-install-recommends --download-only install -- "$@"`, names...); err != nil {
+		if err := Download(fresh.Dir, `apt-get -qy --no-install-recommends --download-only install -- "$@"`,
+			names...); err != nil {
 			return err
 		}
 		if err := fresh.index(); err != nil {
@@ -220,7 +223,10 @@ func (r *Repo) Sign(t testing.TB) (key string) {
 	run("gpg", "--batch", "--quiet", "--passphrase", "", "--quick-gen-key", "test@example.com", "ed25519", "sign", "never")
 	key = filepath.Join(t.TempDir(), "key.asc")
 	release := filepath.Join(home, "Release")
-	for name, content := range map[string][]byte{key: run("gpg", "--armor", "--export"), release: run("apt-ftparchive", "release", ".")} {
+	for name, content := range map[string][]byte{
+		key:     run("gpg", "--armor", "--export"),
+		release: run("apt-ftparchive", "release", "."),
+	} {
 		if err := os.WriteFile(name, content, 0o644); err != nil {
 			t.Fatal(err)
 		}

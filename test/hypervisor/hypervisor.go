@@ -30,7 +30,8 @@ const (
 	PoolPath = "/var/lib/libvirt/images"
 	// Packages are the Debian packages that this package needs.
 	Packages = "libvirt-daemon-system libvirt-clients libvirt-daemon-driver-qemu libvirt-daemon-driver-lxc dnsmasq-base " +
-		"iptables iproute2 qemu-system-x86 qemu-utils syslinux syslinux-common mtools e2fsprogs busybox-static mmdebstrap systemd-container"
+		"iptables iproute2 qemu-system-x86 qemu-utils syslinux syslinux-common mtools e2fsprogs busybox-static mmdebstrap " +
+		"systemd-container"
 )
 
 //go:embed libvirtd.sh
@@ -81,7 +82,8 @@ func Start(ctx context.Context, config ...string) (*Hypervisor, error) {
 	return h, nil
 }
 
-// Reboot kills the daemon with its machines, and starts it with the files that a reboot keeps. It gets a new network namespace.
+// Reboot kills the daemon with its machines, and starts it with the files that a reboot keeps. It gets a new network
+// namespace.
 func (h *Hypervisor) Reboot(ctx context.Context) error {
 	h.kill()
 	if err := os.RemoveAll(h.dir + "/run"); err != nil {
@@ -127,7 +129,9 @@ func (h *Hypervisor) launch() error {
 	h.cmd.Stdout = log
 	h.cmd.Stderr = log
 	h.cmd.SysProcAttr = &syscall.SysProcAttr{
-		Setsid: true, Pdeathsig: syscall.SIGKILL, Cloneflags: syscall.CLONE_NEWNS | syscall.CLONE_NEWNET | syscall.CLONE_NEWPID,
+		Setsid:     true,
+		Pdeathsig:  syscall.SIGKILL,
+		Cloneflags: syscall.CLONE_NEWNS | syscall.CLONE_NEWNET | syscall.CLONE_NEWPID,
 	}
 	started := make(chan error)
 	go func() {
@@ -148,7 +152,8 @@ func (h *Hypervisor) createGroups() error {
 	}
 	for line := range strings.Lines(string(own)) {
 		if fields := strings.SplitN(strings.TrimSpace(line), ":", 3); fields[1] != "" {
-			h.groups = append(h.groups, filepath.Join(root, strings.TrimPrefix(fields[1], "name="), fields[2], filepath.Base(h.dir)))
+			h.groups = append(h.groups,
+				filepath.Join(root, strings.TrimPrefix(fields[1], "name="), fields[2], filepath.Base(h.dir)))
 		} else if _, err := os.Stat(root + "/unified"); err == nil { // version 2 beside version 1
 			h.groups = append(h.groups, filepath.Join(root, "unified", fields[2], filepath.Base(h.dir)))
 		}
@@ -221,7 +226,9 @@ func (h *Hypervisor) Command(ctx context.Context, argv ...string) *exec.Cmd {
 
 // Dial connects from the hypervisor's network. The address must not contain a host name.
 func (h *Hypervisor) Dial(ctx context.Context, network, address string) (net.Conn, error) {
-	return guest.InNamespace(h.network(), func() (net.Conn, error) { return new(net.Dialer).DialContext(ctx, network, address) })
+	return guest.InNamespace(h.network(), func() (net.Conn, error) {
+		return new(net.Dialer).DialContext(ctx, network, address)
+	})
 }
 
 // Listen listens on a free TCP port of Address.
@@ -241,7 +248,8 @@ func (h *Hypervisor) RunInContainer(ctx context.Context, domain, script string) 
 
 // Run runs a shell script with the daemon's mounts and processes. args begin with $0.
 func (h *Hypervisor) Run(ctx context.Context, script string, args ...string) (string, error) {
-	return run(ctx, append([]string{"nsenter", "-t", fmt.Sprint(h.cmd.Process.Pid), "-m", "-p", "sh", "-ec", script}, args...)...)
+	return run(ctx,
+		append([]string{"nsenter", "-t", fmt.Sprint(h.cmd.Process.Pid), "-m", "-p", "sh", "-ec", script}, args...)...)
 }
 
 // Close kills the daemon with its machines and deletes its files.

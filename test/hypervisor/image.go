@@ -75,8 +75,9 @@ func WriteInstaller(ctx context.Context, dir string) error {
 	return err
 }
 
-// DebianMirror returns the directory of a Debian mirror with the suite bookworm, from which Debian's installer installs a system on
-// /dev/vda. It has the package hello. mirror.sh says which parts of the installer are stand-ins. Do not change the directory.
+// DebianMirror returns the directory of a Debian mirror with the suite bookworm, from which Debian's installer installs
+// a system on /dev/vda. It has the package hello. mirror.sh says which parts of the installer are stand-ins. Do not
+// change the directory.
 func DebianMirror(ctx context.Context) (string, error) {
 	return cached("mirror", mirrorScript, func(root, path, work string) error {
 		_, err := run(ctx, "unshare", "--pid", "--fork", "--mount", "sh", "-c", mirrorScript, "sh", root, path, work)
@@ -96,7 +97,8 @@ func baseImage(ctx context.Context, packages []string) (string, error) {
 	})
 }
 
-// cached returns a path that build creates from the guests' root, once for each input. One process builds it, while others wait.
+// cached returns a path that build creates from the guests' root, once for each input. One process builds it, while
+// others wait.
 func cached(kind, input string, build func(root, path, work string) error) (string, error) {
 	root, err := guest.BaseRoot()
 	if err != nil {

@@ -43,11 +43,13 @@ func TestAdaptingApplicationsApplyWithoutAServer(t *testing.T) {
 	r.sh("apt-get -qy install curl")
 	r.guest.Put(t, filepath.Join(r.bin, "muster-agent"), "/usr/bin/muster-agent", 0o755)
 	for name, settings := range map[string]string{
-		"nginx": "--set 'sites=" + shopSite + "' --set 'backends=" + localBackend + "'", "postgresql": `--set 'databases=["shop"]'`,
+		"nginx":      "--set 'sites=" + shopSite + "' --set 'backends=" + localBackend + "'",
+		"postgresql": `--set 'databases=["shop"]'`,
 	} {
 		r.guest.Put(t, "testdata/adapting/"+name+".yaml", "/root/"+name+".yaml", 0o644)
 		for _, status := range []string{"status 2", "status 0"} {
-			r.contains(r.sh("muster-agent apply /root/"+name+".yaml "+settings+" 2>&1 && echo status 0 || echo status $?"), status)
+			r.contains(r.sh("muster-agent apply /root/"+name+".yaml "+settings+" 2>&1 && echo status 0 || echo status $?"),
+				status)
 		}
 	}
 	r.passes(shopAnswers + "; " + shopExists)
@@ -98,7 +100,8 @@ func reloadsForSites(r *rig) {
 		r.t.Error("reordering the sites has sent a change")
 	}
 	r.set("sites", shopSite)
-	r.passes("test ! -e /etc/nginx/conf.d/blog.conf; : >/var/log/nginx/error.log; " + blog + "502; grep -q :8080/ /var/log/nginx/error.log")
+	r.passes("test ! -e /etc/nginx/conf.d/blog.conf; : >/var/log/nginx/error.log; " + blog +
+		"502; grep -q :8080/ /var/log/nginx/error.log")
 	r.expect(state, before)
 }
 
@@ -109,7 +112,8 @@ func restartsForOptions(r *rig) {
 
 func keepsValidContent(r *rig) {
 	before := r.sh("cat /etc/nginx/nginx.conf")
-	r.contains(r.musterFails("setting", "set", "workers", "many", "--host", host, "--wait"), `"worker_processes" directive invalid value`, "it was not changed")
+	r.contains(r.musterFails("setting", "set", "workers", "many", "--host", host, "--wait"),
+		`"worker_processes" directive invalid value`, "it was not changed")
 	r.expect("cat /etc/nginx/nginx.conf", before)
 	r.passes(shopAnswers)
 	r.muster("setting", "delete", "workers", "--host", host, "--wait", "--yes")
@@ -147,7 +151,8 @@ func correctsPassword(r *rig) {
 }
 
 func restoresDatabase(r *rig) {
-	text := strings.Replace(r.source("testdata/adapting/postgresql.yaml"), `      check: psql "$DB"`, "      interval: 1\n"+`      check: psql "$DB"`, 1)
+	text := strings.Replace(r.source("testdata/adapting/postgresql.yaml"), `      check: psql "$DB"`,
+		"      interval: 1\n"+`      check: psql "$DB"`, 1)
 	r.muster("application", "update", "-f", r.local("postgresql.yaml", text), "--wait")
 	const drop = "su - postgres -c 'dropdb --force shop'"
 	r.sh(drop)

@@ -10,7 +10,8 @@ import (
 
 func TestDriftGetsAllFourAnswers(t *testing.T) {
 	r := start(t)
-	r.write("/etc/systemd/system/shop.service", "[Service]\nExecStart=/bin/sleep infinity\n[Install]\nWantedBy=multi-user.target\n")
+	r.write("/etc/systemd/system/shop.service",
+		"[Service]\nExecStart=/bin/sleep infinity\n[Install]\nWantedBy=multi-user.target\n")
 	r.install(`{"name":"shop","services":[{"name":"shop","enabled":true}],"users":[{"name":"clerk","shell":"/bin/sh"}],
 		"files":[{"name":"conf","path":"/etc/shop.conf","mode":"644"},{"name":"note","path":"/etc/note"}],"trees":[{"name":"t","path":"/srv/t"}],
 		"resources":[{"collection":"links","name":"current","attributes":{"path":"/srv/current","target":"1"}}],
@@ -20,7 +21,8 @@ func TestDriftGetsAllFourAnswers(t *testing.T) {
 
 	r.sh(`sed -i 's/80/81/; $a home ${HOME}' /etc/shop.conf; usermod -s /bin/bash clerk; ln -sfn 2 /srv/current; rm /etc/note
 		sed -i s/old/new/ /srv/t/page; systemctl stop shop`)
-	r.waitMuster([]string{"drift", "list"}, "content differs (+2", "shell /bin/bash", "target 2", "/etc/note: missing", "page: content differs", "stopped")
+	r.waitMuster([]string{"drift", "list"}, "content differs (+2", "shell /bin/bash", "target 2",
+		"/etc/note: missing", "page: content differs", "stopped")
 	r.contains(r.muster("drift", "adopt", host, "services/shop", "--yes", "--wait"), "on host web1 only")
 	review := r.muster("drift", "adopt", host, "/etc/shop.conf")
 	r.contains(review, "+port: 81", "+<#noparse>home ${HOME}</#noparse>", "Nothing was done")
@@ -31,13 +33,15 @@ func TestDriftGetsAllFourAnswers(t *testing.T) {
 	}
 	r.waitDrift(0)
 	r.muster("host", "reapply", host, "--wait")
-	r.expect("cat /etc/shop.conf /srv/t/page; readlink /srv/current; getent passwd clerk | cut -d: -f7; test ! -e /etc/note; ! systemctl is-active shop",
+	r.expect("cat /etc/shop.conf /srv/t/page; readlink /srv/current; getent passwd clerk | cut -d: -f7; "+
+		"test ! -e /etc/note; ! systemctl is-active shop",
 		"port 81\nsize 8\nhome ${HOME}\nnew\n2\n/bin/bash\ninactive")
 
 	r.sh("chmod 600 /etc/shop.conf; ln -sfn 3 /srv/current; rm /srv/t/page")
 	r.waitMuster([]string{"drift", "list"}, "mode 0600", "target 3", "page: missing")
 	r.muster("drift", "ask", host, "conf", "--to", "ops", "-m", "Keep it?")
-	r.muster("drift", "waive", "applications/shop/links/current", "-q", "name:"+host, "--for", "7d", "--reason", "a trial", "--wait")
+	r.muster("drift", "waive", "applications/shop/links/current", "-q", "name:"+host,
+		"--for", "7d", "--reason", "a trial", "--wait")
 	r.contains(r.muster("drift", "waivers"), "links/current", "a trial")
 	r.muster("drift", "mode", "enforce", "--host", host)
 	r.waitSh("test -e /srv/t/page")

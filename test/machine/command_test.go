@@ -12,7 +12,8 @@ func TestCommandsRunAsAccountsAndAreKilledAsGroups(t *testing.T) {
 		"web1: deploy deploy logs /home/deploy a b", "Permission denied", "exit status 1")
 	r.contains(r.musterFails("run", host, "--as", "nobody-here", "--", "id"), `user "nobody-here" does not exist`)
 
-	r.contains(r.musterFails("run", host, "--limit", "2s", "--", "sh", "-c", "trap '' TERM; sleep 1001 & sleep 1002"), "longer than its limit")
+	r.contains(r.musterFails("run", host, "--limit", "2s", "--", "sh", "-c", "trap '' TERM; sleep 1001 & sleep 1002"),
+		"longer than its limit")
 	const sleeping = `cat /proc/[0-9]*/cmdline 2>/dev/null | tr '\0' ' ' | grep -o 'sleep 100[0-9]' || true`
 	r.expect(sleeping, "")
 
@@ -20,13 +21,17 @@ func TestCommandsRunAsAccountsAndAreKilledAsGroups(t *testing.T) {
 	r.write("/etc/systemd/system/muster-agent.service.d/kill.conf", "[Service]\nKillMode=mixed\n")
 	r.sh("systemctl daemon-reload")
 	r.muster("run", host, "--", "sh", "-c", "sleep 1003 &")
-	r.contains(r.musterFails("run", host, "--", "sh", "-c", "echo >>/root/restarts; systemctl restart muster-agent"), "interrupted")
+	r.contains(r.musterFails("run", host, "--", "sh", "-c", "echo >>/root/restarts; systemctl restart muster-agent"),
+		"interrupted")
 	r.expect(sleeping, "sleep 1003")
 
-	r.waitMuster([]string{"host", "list", "agent:online", "-o", "name"}, host) // its result may be recorded before its return
-	r.sh("systemctl kill -s STOP muster-agent")                                // it seems to be online, so the broker holds the offer
+	// Its result may be recorded before its return.
+	r.waitMuster([]string{"host", "list", "agent:online", "-o", "name"}, host)
+	// It seems to be online, so the broker holds the offer.
+	r.sh("systemctl kill -s STOP muster-agent")
 	r.contains(r.musterFails("run", host, "--wait", "--expires", "2s", "--", "touch", "/root/late"), "not run")
-	r.sh("mkdir /run/systemd/system/muster-agent.service.d; printf '[Service]\\nRestart=no\\n' >/run/systemd/system/muster-agent.service.d/no.conf\n" +
+	r.sh("mkdir /run/systemd/system/muster-agent.service.d; " +
+		"printf '[Service]\\nRestart=no\\n' >/run/systemd/system/muster-agent.service.d/no.conf\n" +
 		"systemctl daemon-reload; systemctl kill -s KILL muster-agent")
 	r.guest.Reboot(t)
 	r.muster("run", host, "--wait", "--", "true")

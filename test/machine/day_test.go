@@ -39,14 +39,20 @@ const waitingDpkg = `dpkg() { for i in $(seq 600); do command dpkg "$@" && retur
 
 // configuredDeb has a service that stops during upgrades, and copies its configuration to /run when it starts.
 func configuredDeb(version string) guest.Deb {
-	return guest.Deb{Name: "daemon", Version: version, Files: map[string]string{
-		"/etc/daemon.conf": "default",
-		"/lib/systemd/system/daemon.service": "[Unit]\nStartLimitIntervalSec=0\n[Service]\nExecStartPre=/bin/sleep 0.4\n" +
-			"ExecStartPre=/bin/cp /etc/daemon.conf /run/loaded\nExecStart=/bin/sleep infinity\n[Install]\nWantedBy=multi-user.target\n",
-	}, Scripts: map[string]string{
-		"prerm":    "#!/bin/sh\nsystemctl stop daemon\n",
-		"postinst": "#!/bin/sh\nsleep 0.5; systemctl daemon-reload; systemctl start daemon\n",
-	}}
+	return guest.Deb{
+		Name:    "daemon",
+		Version: version,
+		Files: map[string]string{
+			"/etc/daemon.conf": "default",
+			"/lib/systemd/system/daemon.service": "[Unit]\nStartLimitIntervalSec=0\n[Service]\nExecStartPre=/bin/sleep 0.4\n" +
+				"ExecStartPre=/bin/cp /etc/daemon.conf /run/loaded\nExecStart=/bin/sleep infinity\n[Install]\n" +
+				"WantedBy=multi-user.target\n",
+		},
+		Scripts: map[string]string{
+			"prerm":    "#!/bin/sh\nsystemctl stop daemon\n",
+			"postinst": "#!/bin/sh\nsleep 0.5; systemctl daemon-reload; systemctl start daemon\n",
+		},
+	}
 }
 
 const daemonApplication = `{"name":"daemon","packages":[{"name":"daemon"}],"files":[{"name":"conf","path":"/etc/daemon.conf"}],
@@ -56,20 +62,32 @@ const daemonApplication = `{"name":"daemon","packages":[{"name":"daemon"}],"file
 func (r *rig) describeDay() []*subject {
 	debs := []guest.Deb{configuredDeb("1"), configuredDeb("2"), {Name: "other", Version: "1"}}
 	service := &subject{
-		id: "daemon/services/daemon", onMachine: "daemon", described: "systemctl is-active daemon; systemctl is-enabled daemon",
+		id:         "daemon/services/daemon",
+		onMachine:  "daemon",
+		described:  "systemctl is-active daemon; systemctl is-enabled daemon",
 		deviations: []string{"systemctl stop daemon", "systemctl disable daemon", "systemctl kill -s KILL daemon"},
-		harmless:   []string{"systemctl restart daemon", "dpkg -i /srv/repo/daemon_1_all.deb; dpkg -i /srv/repo/daemon_2_all.deb"},
+		harmless: []string{
+			"systemctl restart daemon",
+			"dpkg -i /srv/repo/daemon_1_all.deb; dpkg -i /srv/repo/daemon_2_all.deb",
+		},
 	}
 	service.partner = &subject{
-		id: "daemon/files/conf", onMachine: "/etc/daemon.conf", described: "grep -x described /etc/daemon.conf; grep -x described /run/loaded; systemctl is-active daemon",
-		deviations: []string{"echo edited >/run/loaded; sed -i s/described/edited/ /etc/daemon.conf"}, harmless: service.harmless, partner: service,
+		id:         "daemon/files/conf",
+		onMachine:  "/etc/daemon.conf",
+		described:  "grep -x described /etc/daemon.conf; grep -x described /run/loaded; systemctl is-active daemon",
+		deviations: []string{"echo edited >/run/loaded; sed -i s/described/edited/ /etc/daemon.conf"},
+		harmless:   service.harmless,
+		partner:    service,
 	}
 	all := []*subject{service, service.partner}
 	add := func(id, onMachine, described, deviations, harmless string) {
 		fill := strings.NewReplacer("@", onMachine).Replace
 		all = append(all, &subject{
-			id: "base/" + id, onMachine: onMachine, described: fill(described),
-			deviations: strings.Split(fill(deviations), "\n"), harmless: strings.Split(fill(harmless), "\n"),
+			id:         "base/" + id,
+			onMachine:  onMachine,
+			described:  fill(described),
+			deviations: strings.Split(fill(deviations), "\n"),
+			harmless:   strings.Split(fill(harmless), "\n"),
 		})
 	}
 	var packages, files, users, contents []string
@@ -83,7 +101,8 @@ func (r *rig) describeDay() []*subject {
 		add("files/"+n, "/srv/day/"+n, `test "$(cat @) $(stat -c '%a %U' @)" = 'described 640 root'`,
 			"echo more >>@\nrm @\nchmod 666 @\nchown nobody @", "touch @\ncp -p @ @.new; mv @.new @\ndate >@.other")
 		users = append(users, fmt.Sprintf(`{"name":"user%s","shell":"/bin/sh","loginGroup":"users","createHome":false}`, n))
-		add("users/user"+n, "user"+n, "grep '^@:.*:/bin/sh$' /etc/passwd", "usermod -s /bin/bash @\nuserdel @", "useradd visitor$$\nusermod -c $$ @")
+		add("users/user"+n, "user"+n, "grep '^@:.*:/bin/sh$' /etc/passwd", "usermod -s /bin/bash @\nuserdel @",
+			"useradd visitor$$\nusermod -c $$ @")
 	}
 	r.offerDebs(debs...)
 	r.install(daemonApplication, "conf", "described")
@@ -92,11 +111,13 @@ func (r *rig) describeDay() []*subject {
 	return all
 }
 
-// waitCorrected waits until a subject is as described and the agent has seen that. A deviation before then would be part of the last one.
+// waitCorrected waits until a subject is as described and the agent has seen that. A deviation before then would be
+// part of the last one.
 func (r *rig) waitCorrected(s *subject) {
 	r.t.Helper()
 	if s != nil && s.deviated > 0 {
-		r.waitSh(fmt.Sprintf(`%s; test $(journalctl -o cat -u muster-agent | grep -c '"%s","compliant":true') -ge %d`, s.described, s.onMachine, s.deviated))
+		r.waitSh(fmt.Sprintf(`%s; test $(journalctl -o cat -u muster-agent | grep -c '"%s","compliant":true') -ge %d`,
+			s.described, s.onMachine, s.deviated))
 	}
 }
 
@@ -110,10 +131,12 @@ func (r *rig) setConnected(up bool) {
 		add rule inet outage out oifname != lo meta l4proto tcp reject with tcp reset'`)
 }
 
-// driftHistory returns the timeline of each resource, with a letter for each entry: d for drifted, c for corrected. Others are quoted.
+// driftHistory returns the timeline of each resource, with a letter for each entry: d for drifted, c for corrected.
+// Others are quoted.
 func (r *rig) driftHistory() map[string]string {
 	var entries []struct{ Message string }
-	r.must(json.Unmarshal([]byte(r.muster("host", "timeline", host, "--kind", "drift", "--limit", "1000", "-o", "json")), &entries))
+	r.must(json.Unmarshal([]byte(r.muster("host", "timeline", host, "--kind", "drift", "--limit", "1000", "-o", "json")),
+		&entries))
 	history := map[string]string{}
 	form := regexp.MustCompile(`^applications/([^ :]+)(?: has (d)rifted| was (c)orrected|(.*))`)
 	for _, e := range entries {

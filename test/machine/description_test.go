@@ -100,7 +100,8 @@ func TestNewContentKeepsACLAndExtendedAttributes(t *testing.T) {
 func TestTemplateInLatin1NeverReachesMachine(t *testing.T) {
 	r := start(t)
 	r.create(`{"name":"a","files":[{"name":"a","path":"/srv/a","template":{"name":"a"}}]}`, "a", "café ${_host.name}")
-	r.contains(r.musterFails("file", "upload", "a", r.local("latin1", "caf\xe9 ${_host.name}"), "--application", "a"), "UTF-8", "line 1")
+	r.contains(r.musterFails("file", "upload", "a", r.local("latin1", "caf\xe9 ${_host.name}"), "--application", "a"),
+		"UTF-8", "line 1")
 	r.muster("host", "install", host, "a", "--wait")
 	r.expect("cat /srv/a", "café web1")
 }
@@ -109,13 +110,17 @@ func TestScriptsAndNamesThatCannotWorkSayWhy(t *testing.T) {
 	r := start(t)
 	r.sh("mount -t tmpfs -o noexec,mode=755 none /mnt")
 	for _, c := range []struct{ name, dir, script, advice string }{
-		{"a", "/srv/", "#!/bin/sh\r\ntrue\r\n", "CR LF"}, {"b", "/srv/", "true\n", "#!"}, {"c", "/mnt/", "#!/bin/sh\n", "noexec"},
+		{"a", "/srv/", "#!/bin/sh\r\ntrue\r\n", "CR LF"}, {"b", "/srv/", "true\n", "#!"},
+		{"c", "/mnt/", "#!/bin/sh\n", "noexec"},
 	} {
 		r.create(`{"name":"`+c.name+`","files":[{"name":"s","path":"`+c.dir+c.name+`","mode":"755"}],
 			"handlers":[{"on":["_install"],"do":[{"action":"execute","resource":"file://s"}]}]}`, "s", c.script)
 		r.contains(r.musterFails("host", "install", host, c.name, "--wait"), c.advice)
 	}
-	for resources, advice := range map[string]string{`"packages":[{"name":"--purge"}]`: "use letters, digits", `"directories":[{"name":"d","path":"relative"}]`: "must be absolute"} {
+	for resources, advice := range map[string]string{
+		`"packages":[{"name":"--purge"}]`:                "use letters, digits",
+		`"directories":[{"name":"d","path":"relative"}]`: "must be absolute",
+	} {
 		r.contains(r.musterFails("application", "create", "-f", r.local("bad.json", `{"name":"bad",`+resources+`}`)), advice)
 	}
 }

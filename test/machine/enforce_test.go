@@ -12,8 +12,10 @@ func TestEnforcementHonorsPausesAndGivesUp(t *testing.T) {
 	show := []string{"host", "show", host, "-o", "wide"}
 	r.muster("drift", "mode", "enforce", "--no-environment")
 	r.muster("drift", "mode", "--application", "daemon", "--resource", "files/conf", "--attempts", "2", "--backoff", "1s")
-	r.contains(r.muster("drift", "mode", "--application", "daemon", "--resource", "services/daemon", "--attempts", "77"), "77")
-	r.contains(r.musterFails("drift", "mode", "report", "--application", "daemon", "--resource", "conf"), "it has: packages/daemon, files/conf")
+	r.contains(r.muster("drift", "mode", "--application", "daemon", "--resource", "services/daemon", "--attempts", "77"),
+		"77")
+	r.contains(r.musterFails("drift", "mode", "report", "--application", "daemon", "--resource", "conf"),
+		"it has: packages/daemon, files/conf")
 	r.contains(r.muster("drift", "mode", "--host", host), "applications/daemon/files/conf", "enforce", "organization")
 
 	r.waitMuster([]string{"host", "pause", host, "--for", "2h", "--reason", "new disks"}, "has confirmed")
@@ -37,7 +39,8 @@ func TestEnforcementHonorsPausesAndGivesUp(t *testing.T) {
 	r.sh("echo edited >/root/conf; mount --bind -o ro /root/conf /etc/daemon.conf; systemctl restart muster-agent")
 	r.waitMuster(show, "ERROR", "gave up")
 	r.contains(r.waitDrift(1), "gave up correcting it after 2 attempts", "read-only")
-	r.contains(r.muster("host", "timeline", host), "packages/daemon was corrected", "files/conf is not corrected: the agent gave up", "at the console")
+	r.contains(r.muster("host", "timeline", host), "packages/daemon was corrected",
+		"files/conf is not corrected: the agent gave up", "at the console")
 	r.sh("umount /etc/daemon.conf")
 	r.muster("host", "reapply", host, "--wait")
 	r.sh("echo edited >/etc/daemon.conf")

@@ -14,29 +14,42 @@ import (
 	"github.com/muster-hq/muster/test/guest"
 )
 
-// sampleEntry is a resource and a command that makes it drift. Without attributes it has those of the collection's example.
+// sampleEntry is a resource and a command that makes it drift. Without attributes it has those of the collection's
+// example.
 type sampleEntry struct{ attributes, drift string }
 
 func sampleEntries() map[string]sampleEntry {
 	return map[string]sampleEntry{
-		"archives":     {`{"path": "/srv/cache/site", "source": "/opt/site.tar"}`, "rm /srv/cache/site/page"},
-		"blocks":       {`{"path": "/etc/shop.rules", "content": "allow ${port}\n\ndeny all"}`, "sed -i s/deny/allow/ /etc/shop.rules"},
+		"archives": {`{"path": "/srv/cache/site", "source": "/opt/site.tar"}`, "rm /srv/cache/site/page"},
+		"blocks": {
+			`{"path": "/etc/shop.rules", "content": "allow ${port}\n\ndeny all"}`,
+			"sed -i s/deny/allow/ /etc/shop.rules",
+		},
 		"certificates": {"", "rm /usr/local/share/ca-certificates/*sample*"},
 		"commands":     {`{"check": "test -e /run/made", "run": "touch /run/made", "interval": 1}`, "rm /run/made"},
-		"cron":         {`{"schedule": "@yearly", "command": "echo ${token}", "user": "deploy"}`, "sed -i 's/echo/printf/' /etc/cron.d/*muster*"},
-		"firewall":     {`{"rules": [{"action": "drop", "ports": ["${port}"]}]}`, "nft delete table inet muster"},
-		"git":          {`{"path": "/srv/code", "url": "/opt/origin"}`, "mv /srv/code /opt/moved"},
-		"hostname":     {`{"name": "${_host.name}-shop"}`, "echo other > /etc/hostname"},
-		"hosts":        {"", "sed -i s/192.0.2.7/192.0.2.8/ /etc/hosts"},
-		"ini":          {`{"path": "/etc/shop.ini", "section": "web", "key": "port", "value": "${port}"}`, "sed -i s/8080/81/ /etc/shop.ini"},
-		"lines":        {`{"path": "/etc/shop.conf", "match": "^token ", "line": "token ${token?upper_case}"}`, "sed -i '/^token/s/$/x/' /etc/shop.conf"},
-		"links":        {"", "ln -sfn elsewhere /srv/shop/current"},
-		"mounts":       {"", "mount -o remount,exec /srv/cache"},
-		"sshkeys":      {"", ": > /home/deploy/.ssh/authorized_keys"},
-		"sudoers":      {"", "rm /etc/sudoers.d/*sample*"},
-		"sysctl":       {`{"key": "net.ipv4.ip_default_ttl", "value": "65", "apply": false}`, "rm /etc/sysctl.d/*muster*"},
-		"timers":       {`{"calendar": "yearly", "command": ["/bin/true"]}`, "systemctl stop '*sample*.timer'"},
-		"timezone":     {"", "ln -sf /usr/share/zoneinfo/Asia/Tokyo /etc/localtime"},
+		"cron": {
+			`{"schedule": "@yearly", "command": "echo ${token}", "user": "deploy"}`,
+			"sed -i 's/echo/printf/' /etc/cron.d/*muster*",
+		},
+		"firewall": {`{"rules": [{"action": "drop", "ports": ["${port}"]}]}`, "nft delete table inet muster"},
+		"git":      {`{"path": "/srv/code", "url": "/opt/origin"}`, "mv /srv/code /opt/moved"},
+		"hostname": {`{"name": "${_host.name}-shop"}`, "echo other > /etc/hostname"},
+		"hosts":    {"", "sed -i s/192.0.2.7/192.0.2.8/ /etc/hosts"},
+		"ini": {
+			`{"path": "/etc/shop.ini", "section": "web", "key": "port", "value": "${port}"}`,
+			"sed -i s/8080/81/ /etc/shop.ini",
+		},
+		"lines": {
+			`{"path": "/etc/shop.conf", "match": "^token ", "line": "token ${token?upper_case}"}`,
+			"sed -i '/^token/s/$/x/' /etc/shop.conf",
+		},
+		"links":    {"", "ln -sfn elsewhere /srv/shop/current"},
+		"mounts":   {"", "mount -o remount,exec /srv/cache"},
+		"sshkeys":  {"", ": > /home/deploy/.ssh/authorized_keys"},
+		"sudoers":  {"", "rm /etc/sudoers.d/*sample*"},
+		"sysctl":   {`{"key": "net.ipv4.ip_default_ttl", "value": "65", "apply": false}`, "rm /etc/sysctl.d/*muster*"},
+		"timers":   {`{"calendar": "yearly", "command": ["/bin/true"]}`, "systemctl stop '*sample*.timer'"},
+		"timezone": {"", "ln -sf /usr/share/zoneinfo/Asia/Tokyo /etc/localtime"},
 	}
 }
 
@@ -63,7 +76,8 @@ func TestResourceOfEachCollectionIsInstalledWatchedAndRemoved(t *testing.T) {
 		if !ok {
 			t.Fatalf("add a resource of %s to sampleEntries", d.Name)
 		}
-		entries = append(entries, fmt.Sprintf(`{"collection": %q, "name": "sample", "attributes": %s}`, d.Name, cmp.Or(sample.attributes, d.Example)))
+		entries = append(entries,
+			fmt.Sprintf(`{"collection": %q, "name": "sample", "attributes": %s}`, d.Name, cmp.Or(sample.attributes, d.Example)))
 		drifts = append(drifts, sample.drift)
 		ids = append(ids, "applications/shop/"+d.Name+"/sample")
 	}
@@ -73,7 +87,8 @@ func TestResourceOfEachCollectionIsInstalledWatchedAndRemoved(t *testing.T) {
 	r.muster("setting", "set", "token", secret, "--host", host)
 
 	r.contains(r.muster("application", "collection", "show", "ini"), "key (string, required, id)", "collection: ini")
-	shown := r.waitMuster([]string{"host", "install", host, "shop", "--dry-run"}, "changed: ") // a busy agent answers too late
+	// A busy agent answers too late.
+	shown := r.waitMuster([]string{"host", "install", host, "shop", "--dry-run"}, "changed: ")
 	r.contains(shown, `changed: value from "80" to "8080"`, "+line: token ********")
 	if strings.Contains(shown, "would fail") || r.sh(entriesSnapshot) != before {
 		t.Errorf("the dry run predicts a failure, or has changed the machine:\n%s", shown)
@@ -92,7 +107,8 @@ func TestResourceOfEachCollectionIsInstalledWatchedAndRemoved(t *testing.T) {
 
 	r.create(`{"name": "rival", "resources": [{"collection": "timezone", "name": "zone", "attributes": {"zone": "Asia/Tokyo"}}]}`)
 	for _, flag := range []string{"--dry-run", "--wait"} {
-		r.contains(r.muster("host", "install", host, "rival", flag), "warning: ", "applications rival and shop describe timezone differently")
+		r.contains(r.muster("host", "install", host, "rival", flag), "warning: ",
+			"applications rival and shop describe timezone differently")
 	}
 	r.muster("host", "uninstall", host, "rival", "--wait")
 

@@ -35,7 +35,8 @@ func TestApplicationWithMoreThanAThousandFilesIsUploadedAndInstalled(t *testing.
 
 func TestTreeIsInstalledWatchedReplacedAndRemoved(t *testing.T) {
 	r := start(t)
-	r.write("/etc/systemd/system/site.service", "[Service]\nExecStart=/bin/sleep infinity\n[Install]\nWantedBy=multi-user.target\n")
+	r.write("/etc/systemd/system/site.service",
+		"[Service]\nExecStart=/bin/sleep infinity\n[Install]\nWantedBy=multi-user.target\n")
 	r.create(`{"name":"site","services":[{"name":"site","enabled":true}],
 		"trees":[{"name":"t","path":"/srv/site","owner":"daemon","group":"adm","templates":["*.conf"]}],
 		"handlers":[{"name":"repair","do":[{"action":"update","resource":"tree://t"},{"action":"execute","resource":"file://t/run"}]}]}`)

@@ -29,7 +29,8 @@ func TestAgentInstallsAndWorksWithoutSystemd(t *testing.T) {
 	r := startNode(t, "--agent-packages", dist+"/agent")
 	r.pack("1.0.0", dist, filepath.Join(r.bin, "muster-agent"))
 	r.create(`{"name":"app","files":[{"name":"s","path":"/etc/init.d/sleeper","mode":"755"}],"services":[{"name":"sleeper","enabled":true}]}`, "s", sleeperScript)
-	r.create(`{"name":"broken","risky":{"timeout":3600},"files":[{"name":"c","path":"/etc/muster-agent/agent.yaml"}]}`, "c", "nonsense: 1")
+	r.create(`{"name":"broken","risky":{"timeout":3600},"files":[{"name":"c","path":"/etc/muster-agent/agent.yaml"}]}`,
+		"c", "nonsense: 1")
 	r.create(`{"name":"wall","resources":[{"collection":"firewall","name":"wall","attributes":{"rules":[{"action":"drop","ports":[81]}]}}]}`)
 	piped := "wget -qO- " + strings.TrimSuffix(r.site.Nodes[0].API(), "/api") + "/agent/install.sh | busybox sh -s -- "
 	// The guest with OpenRC poses as a system for which there is no package.

@@ -23,7 +23,10 @@ const leftovers = `find /etc /usr /var /tmp -iname '*muster*'; systemctl list-un
 func (r *rig) compileAgent(version, arch string) string {
 	r.t.Helper()
 	path := filepath.Join(r.t.TempDir(), "muster-agent-linux-"+arch)
-	build := []string{"env", "CGO_ENABLED=0", "GOGC=300", "GOARCH=" + arch, "go", "build", "-trimpath", "-tags", "nomsgpack", "-ldflags", "-s -w -X main.version=" + version}
+	build := []string{
+		"env", "CGO_ENABLED=0", "GOGC=300", "GOARCH=" + arch, "go", "build", "-trimpath", "-tags", "nomsgpack",
+		"-ldflags", "-s -w -X main.version=" + version,
+	}
 	if arch != runtime.GOARCH { // it never runs, and compiles in half the time without optimization
 		build = append(build, "-gcflags=all=-N -l -dwarf=false")
 	}
@@ -62,7 +65,8 @@ func (r *rig) paste(command string, status int, parts ...string) {
 // createToken returns what muster enroll-token create prints to standard output.
 func (r *rig) createToken(flags ...string) string {
 	r.t.Helper()
-	return regexp.MustCompile(`.*muster-enroll-1.*`).FindString(r.muster(append([]string{"enroll-token", "create"}, flags...)...))
+	return regexp.MustCompile(`.*muster-enroll-1.*`).
+		FindString(r.muster(append([]string{"enroll-token", "create"}, flags...)...))
 }
 
 func TestInstallScriptInstallsUpgradesAndRemovesAgent(t *testing.T) {
@@ -71,9 +75,15 @@ func TestInstallScriptInstallsUpgradesAndRemovesAgent(t *testing.T) {
 	r.pack("1.0.0", dist, filepath.Join(r.bin, "muster-agent"))
 	debs := guest.NewRepo(t)
 	debs.Fetch(t, "curl", "sudo", "rpm")
-	debs.Add(t, guest.Deb{Name: "tool", Version: "1", Files: map[string]string{"/usr/bin/tool": ""}, Scripts: map[string]string{
-		"postinst": "#!/bin/sh -e\nchmod u+s /usr/bin/tool\nmount -t tmpfs tool /mnt\ngrep -E '^(Seccomp|NoNewPrivs):' /proc/self/status > /tmp/limits\n",
-	}})
+	debs.Add(t, guest.Deb{
+		Name:    "tool",
+		Version: "1",
+		Files:   map[string]string{"/usr/bin/tool": ""},
+		Scripts: map[string]string{
+			"postinst": "#!/bin/sh -e\nchmod u+s /usr/bin/tool\nmount -t tmpfs tool /mnt\n" +
+				"grep -E '^(Seccomp|NoNewPrivs):' /proc/self/status > /tmp/limits\n",
+		},
+	})
 	r.boot(host)
 	debs.Use(t, r.guest)
 	r.sh("apt-get -q update; apt-get -qy -o Dpkg::Options::=--force-unsafe-io --no-install-recommends install curl sudo rpm")
@@ -92,7 +102,8 @@ func TestInstallScriptInstallsUpgradesAndRemovesAgent(t *testing.T) {
 	r.sh("useradd bob; echo 'bob ALL=NOPASSWD: ALL' > /etc/sudoers.d/bob")
 	r.paste("runuser -u bob sh <<'END'\n"+line+"\nEND", 0, "enrolled as host web1")
 	r.waitMuster([]string{"host", "show", host, "-o", "wide"}, "READY", "base", "role=web")
-	r.expect("echo $(cat /home/ann/f /tmp/limits; stat -c %a /usr/bin/tool; findmnt -no SOURCE /mnt)", "helloNoNewPrivs: 0 Seccomp: 2 4755 tool")
+	r.expect("echo $(cat /home/ann/f /tmp/limits; stat -c %a /usr/bin/tool; findmnt -no SOURCE /mnt)",
+		"helloNoNewPrivs: 0 Seccomp: 2 4755 tool")
 	r.expect("journalctl | grep -rls muster-enroll-1 - /etc /tmp /var/log /var/lib/muster-agent || :", "")
 	r.write("/etc/muster-agent/agent.yaml", "bus:\n- amqps://old\n# mine\nlog-level: info")
 	r.paste(line, 0, "enrolled already")
@@ -101,7 +112,8 @@ func TestInstallScriptInstallsUpgradesAndRemovesAgent(t *testing.T) {
 	r.pack("1.1.0", dist, r.compileAgent("1.1.0", runtime.GOARCH))
 	r.paste(line, 1, "install.sh has changed")
 	// Another package is half-configured, so apt fails although it installs and removes the agent.
-	r.sh("echo false >> /var/lib/dpkg/info/tool.postinst; sed -i '/^Package: tool$/,/^$/s/ok installed/ok half-configured/' /var/lib/dpkg/status")
+	r.sh("echo false >> /var/lib/dpkg/info/tool.postinst; sed -i '/^Package: " +
+		"tool$/,/^$/s/ok installed/ok half-configured/' /var/lib/dpkg/status")
 	r.paste(piped, 0, "Installing", "other problems", "enrolled as host web1")
 	r.expect("/proc/$(systemctl show -P MainPID muster-agent)/exe version", "muster-agent 1.1.0")
 	r.paste(piped+"--bus amqps://127.0.0.1:1 --wait 1", 1, "has not connected")
@@ -122,9 +134,11 @@ func TestInstallScriptInstallsUpgradesAndRemovesAgent(t *testing.T) {
 
 	// A third machine has no token. The agent asks when it starts, so the second paste need not wait.
 	r.sh("hostname web3")
-	line = regexp.MustCompile(`.*--discover.*`).FindString(r.muster("environment", "discovery", r.site.Params()["env"], "on"))
+	line = regexp.MustCompile(`.*--discover.*`).
+		FindString(r.muster("environment", "discovery", r.site.Params()["env"], "on"))
 	r.paste(line, 0, "Waiting to be accepted")
-	r.muster("host", "accept", regexp.MustCompile(`\w{4}-\w{4}-\w{4}`).FindString(r.sh("systemctl show -P StatusText muster-agent")))
+	r.muster("host", "accept",
+		regexp.MustCompile(`\w{4}-\w{4}-\w{4}`).FindString(r.sh("systemctl show -P StatusText muster-agent")))
 	r.paste(line, 0, "enrolled as host web3")
 }
 
@@ -157,11 +171,13 @@ func TestPackagesInstallUpgradeAndRemove(t *testing.T) {
 
 func (r *rig) useDebianPackages() {
 	const (
-		login     = "export MUSTER_USER=admin MUSTER_PASSWORD_FILE=/var/lib/muster/admin-password MUSTER_ORGANIZATION=acme MUSTER_ENVIRONMENT=Prod\n"
+		login = "export MUSTER_USER=admin MUSTER_PASSWORD_FILE=/var/lib/muster/admin-password " +
+			"MUSTER_ORGANIZATION=acme MUSTER_ENVIRONMENT=Prod\n"
 		connected = "systemctl show -P StatusText muster-agent | grep ^Connected"
 	)
 	r.paste("apt-get -qqy install /root/old/*.deb", 0, "To enroll this machine", "To run a node here")
-	r.expect("systemd-analyze verify --man=no muster.service muster-agent.service 2>&1 | grep muster || pgrep muster || :", "")
+	r.expect("systemd-analyze verify --man=no muster.service muster-agent.service 2>&1 | grep muster || pgrep muster || :",
+		"")
 	r.sh(login + `echo 'advertise: 127.0.0.1' >> /etc/muster/server.yaml
 systemctl enable --now muster
 muster organization create acme
@@ -174,7 +190,8 @@ systemctl start muster-agent`)
 	r.sh("apt-get -qy install /root/new/*.deb; grep ^advertise /etc/muster/server.yaml")
 	r.expect("readlink /proc/$(systemctl show -P MainPID muster)/exe", "/usr/bin/muster") // not the deleted file
 	r.waitSh("/proc/$(systemctl show -P MainPID muster-agent)/exe version | grep 'agent 1.1.0'; " + connected)
-	r.contains(r.sh("cd /usr/share/muster/agent; sha256sum -c SHA256SUMS; dpkg -I *arm64.deb"), "amd64.deb: OK", "arm64.rpm: OK", "Architecture: arm64")
+	r.contains(r.sh("cd /usr/share/muster/agent; sha256sum -c SHA256SUMS; dpkg -I *arm64.deb"),
+		"amd64.deb: OK", "arm64.rpm: OK", "Architecture: arm64")
 
 	// Without purge the machine stays the same host.
 	r.sh("rm /etc/muster-agent/token; apt-get -qy remove muster-agent; ! pgrep muster-agent")
@@ -182,14 +199,16 @@ systemctl start muster-agent`)
 	r.waitSh(login + "muster host show web1 -o wide | grep READY; " + connected)
 
 	// A node without its peers and an agent without a bus start, and feed their watchdogs.
-	r.write("/etc/muster/server.yaml", "{data: /var/lib/muster/new, advertise: 127.0.0.1, bootstrap-expect: 3, join: '127.0.0.1:8001,127.0.0.1:1,127.0.0.1:2', token-file: /etc/machine-id}")
+	r.write("/etc/muster/server.yaml", "{data: /var/lib/muster/new, advertise: 127.0.0.1, bootstrap-expect: 3, join: "+
+		"'127.0.0.1:8001,127.0.0.1:1,127.0.0.1:2', token-file: /etc/machine-id}")
 	for _, unit := range []string{"muster", "muster-agent"} {
 		r.write("/run/systemd/system/"+unit+".service.d/test.conf", "[Service]\nWatchdogSec=20\n")
 	}
 	r.sh("systemctl daemon-reload; systemctl restart muster muster-agent")
 	for _, unit := range []string{"muster", "muster-agent"} {
 		show := "systemctl show " + unit + " -P "
-		r.waitSh("test $(($(" + show + "WatchdogTimestampMonotonic) - $(" + show + "ActiveEnterTimestampMonotonic))) -gt 2000000")
+		r.waitSh("test $(($(" + show + "WatchdogTimestampMonotonic) - $(" + show +
+			"ActiveEnterTimestampMonotonic))) -gt 2000000")
 	}
 
 	r.paste("apt-get -qqy purge muster muster-agent", 0, "data of the node were kept")
@@ -205,9 +224,12 @@ func (r *rig) useRPMPackages(manager string, old, newer []string) {
 		}
 	}
 	root := r.t.TempDir()
-	r.onHost("sh", "-ec", `cd "$0"; mkdir bin dev; cp "$(command -v busybox)" bin/; chroot . /bin/busybox --install /bin`, root)
+	r.onHost("sh", "-ec",
+		`cd "$0"; mkdir bin dev; cp "$(command -v busybox)" bin/; chroot . /bin/busybox --install /bin`, root)
 	argv := map[string][]string{
-		"dnf":    {"dnf", "-y", "--installroot", root, "--releasever=1", "--noplugins", "--nogpgcheck", "--setopt=reposdir=" + root},
+		"dnf": {
+			"dnf", "-y", "--installroot", root, "--releasever=1", "--noplugins", "--nogpgcheck", "--setopt=reposdir=" + root,
+		},
 		"zypper": {"zypper", "--non-interactive", "--root", root, "--no-gpg-checks"},
 	}[manager]
 	run := func(verb string, args ...string) string {
@@ -219,11 +241,15 @@ func (r *rig) useRPMPackages(manager string, old, newer []string) {
 	r.onHost("sh", "-ec", `cd "$0"; printf '%s\n' Name:base Version:1 Release:1 Summary:base License:MIT %description %files > spec
 rpmbuild -bb -D "_topdir $0" -D "_rpmfilename base.rpm" spec`, build)
 	r.contains(run("install", append(old, build+"/RPMS/base.rpm")...), "To enroll this machine")
-	inRoot("mkdir /var/lib/muster-agent; touch /var/lib/muster-agent/keys.json /etc/muster-agent/agent.yaml; echo '# mine' >> /etc/muster/server.yaml")
+	inRoot("mkdir /var/lib/muster-agent; touch /var/lib/muster-agent/keys.json /etc/muster-agent/agent.yaml; " +
+		"echo '# mine' >> /etc/muster/server.yaml")
 	run("install", newer...)
-	r.contains(inRoot("muster-agent version; cat /var/lib/muster-agent/keys.json /etc/muster*/*.yaml; ls /usr/share/muster/agent"), "agent 1.1.0", "# mine", "arm64.rpm")
+	r.contains(inRoot(
+		"muster-agent version; cat /var/lib/muster-agent/keys.json /etc/muster*/*.yaml; ls /usr/share/muster/agent"),
+		"agent 1.1.0", "# mine", "arm64.rpm")
 	run("remove", "muster", "muster-agent")
-	if left := inRoot("rm /etc/muster/server.yaml.rpmsave; rmdir /etc/muster; find /etc /usr /var/lib -name '*muster*'"); left != "" {
+	if left := inRoot(
+		"rm /etc/muster/server.yaml.rpmsave; rmdir /etc/muster; find /etc /usr /var/lib -name '*muster*'"); left != "" {
 		r.t.Errorf("left after the removal:\n%s", left)
 	}
 }

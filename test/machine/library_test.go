@@ -18,8 +18,8 @@ import (
 	"github.com/muster-hq/muster/test/guest"
 )
 
-// trial is a file of testdata/library: what an application of the library must do on a guest. Its scripts run there with sh -e, and
-// those that check something are repeated until they succeed.
+// trial is a file of testdata/library: what an application of the library must do on a guest. Its scripts run there
+// with sh -e, and those that check something are repeated until they succeed.
 type trial struct {
 	OptIn       bool      `yaml:"optIn"` // it runs only with MUSTER_LIBRARY=all
 	Packages    []string  // of Debian, which the guest can install
@@ -119,7 +119,8 @@ func (r *rig) offerSets(sets ...[]string) {
 	}
 	repo.Use(r.t, r.guest)
 	// Syncing files and compiling Python's would take most of the time.
-	r.sh("echo force-unsafe-io >/etc/dpkg/dpkg.cfg.d/test; dpkg-divert --no-rename /usr/bin/py3compile; ln -sf true /usr/bin/py3compile; apt-get -q update")
+	r.sh("echo force-unsafe-io >/etc/dpkg/dpkg.cfg.d/test; dpkg-divert --no-rename /usr/bin/py3compile; " +
+		"ln -sf true /usr/bin/py3compile; apt-get -q update")
 }
 
 func (r *rig) take(s trialStep) {
@@ -134,7 +135,8 @@ func (r *rig) take(s trialStep) {
 	r.setAll(s.Set, s.Fails)
 }
 
-// setAll sets the settings of a mapping on the host, one after the other. Unless fails is empty, the last must fail with that text.
+// setAll sets the settings of a mapping on the host, one after the other. Unless fails is empty, the last must fail
+// with that text.
 func (r *rig) setAll(settings yaml.Node, fails string) {
 	r.t.Helper()
 	for i := 0; i < len(settings.Content); i += 2 {
@@ -169,7 +171,8 @@ func (r *rig) certificate() *strings.Replacer {
 	cert := filepath.Join(r.dir, "certificate.pem")
 	key := filepath.Join(r.dir, "key.pem")
 	if _, err := os.Stat(cert); err != nil {
-		r.must(exec.Command("openssl", "req", "-x509", "-nodes", "-newkey", "ec", "-pkeyopt", "ec_paramgen_curve:P-256", "-subj", "/CN=localhost",
+		r.must(exec.Command("openssl", "req", "-x509", "-nodes", "-newkey", "ec", "-pkeyopt",
+			"ec_paramgen_curve:P-256", "-subj", "/CN=localhost",
 			"-addext", "subjectAltName=DNS:localhost", "-out", cert, "-keyout", key).Run())
 		r.guest.Put(r.t, cert, "/root/certificate.pem", 0o644)
 	}

@@ -65,7 +65,8 @@ func (r *rig) expectBinary(binary string) {
 func TestAgentIsUpgradedOverTheBus(t *testing.T) {
 	r, old, offer := startUpgradable(t)
 	r.contains(r.musterFails("machine", "upgrade-agent", host), "--agent-packages")
-	r.write("/root/p/DEBIAN/control", "Package: muster-agent\nVersion: 1\nArchitecture: all\nMaintainer: a\nDescription: a\n")
+	r.write("/root/p/DEBIAN/control",
+		"Package: muster-agent\nVersion: 1\nArchitecture: all\nMaintainer: a\nDescription: a\n")
 	r.sh("cp --parents /usr/bin/muster-agent /root/p; dpkg-deb -Znone -b /root/p")
 	const installPackage = "dpkg -i /root/p.deb; systemctl restart muster-agent"
 	r.sh(installPackage)
@@ -76,8 +77,10 @@ func TestAgentIsUpgradedOverTheBus(t *testing.T) {
 		r.muster("machine", "upgrade-agent", host, "--wait")
 		r.expectBinary(old + "2")
 	}
-	r.expect("journalctl --sync; journalctl -u muster-agent | grep -c 'trying a new binary'; systemctl show -P NRestarts muster-agent", "1\n0")
-	r.contains(r.muster("change", "show", "1", "--host", host, "-o", "json"), "Upgrade the agent to version 2.0", `"changed": true`)
+	r.expect("journalctl --sync; journalctl -u muster-agent | grep -c 'trying a new binary'; "+
+		"systemctl show -P NRestarts muster-agent", "1\n0")
+	r.contains(r.muster("change", "show", "1", "--host", host, "-o", "json"),
+		"Upgrade the agent to version 2.0", `"changed": true`)
 	r.sh("rm /etc/f")
 	r.waitDrift(1)
 
@@ -95,10 +98,12 @@ func TestOldAgentContinuesWhenNewOneFails(t *testing.T) {
 		{"#!/bin/sh\n", "2m", "exited without reaching the bus"},
 		{hangs, "1s", "did not reach the bus within 1s"},
 		{"#!/bin/sh\nexec muster-agent run --bus amqps://127.0.0.1:1\n", "2s", "did not reach the bus within 2s"},
-		{"#!/bin/sh\ncd /usr/bin; cp muster-agent x; mv x muster-agent; exec muster-agent run\n", "2m", "replaced or removed"},
+		{"#!/bin/sh\ncd /usr/bin; cp muster-agent x; mv x muster-agent; exec muster-agent run\n",
+			"2m", "replaced or removed"},
 	} {
 		offer(c.binary)
-		r.contains(r.musterFails("machine", "upgrade-agent", host, "--wait", "--trial", c.trial), "the agent stays at version", c.reason)
+		r.contains(r.musterFails("machine", "upgrade-agent", host, "--wait", "--trial", c.trial),
+			"the agent stays at version", c.reason)
 		r.expectBinary(old)
 	}
 
@@ -106,7 +111,8 @@ func TestOldAgentContinuesWhenNewOneFails(t *testing.T) {
 	r.sh("rm -f /root/tried")
 	r.muster("machine", "upgrade-agent", host, "--trial", "1h")
 	r.waitSh("test -e /root/tried")
-	r.sh("kill -KILL $(systemctl show -P MainPID muster-agent); systemctl kill -s KILL muster-agent || true") // no time to clean up
+	// No time to clean up.
+	r.sh("kill -KILL $(systemctl show -P MainPID muster-agent); systemctl kill -s KILL muster-agent || true")
 	r.guest.Reboot(t)
 	r.waitMuster([]string{"change", "show", "6", "--host", host, "-o", "json"}, "restarted during its trial")
 	r.expectBinary(old)
@@ -138,7 +144,8 @@ func TestReinstalledMachineKeepsItsHost(t *testing.T) {
 	r.contains(r.sh("! muster-agent doctor"), "muster machine reenroll web1")
 	r.contains(r.muster("machine", "reenroll", host), "/agent/install.sh")
 	token, _, _ := strings.Cut(r.muster("machine", "reenroll", host, "--token-only"), "\n")
-	r.contains(r.sh("! timeout 120 muster-agent run"), "refused", "muster machine reenroll web1") // the host has no agent now
+	// The host has no agent now.
+	r.contains(r.sh("! timeout 120 muster-agent run"), "refused", "muster machine reenroll web1")
 	r.sh("test ! -e /etc/f")
 	r.write(agentToken, token)
 	r.startService(host)

@@ -46,7 +46,8 @@ func missingMount(r *rig) {
 		"resources":[{"collection":"mounts","name":"m","attributes":{"path":"/srv/data","device":"/var/disk","options":"bind","persist":false}}]}`)
 	r.sh("mv /var/disk /var/away; umount /srv/data; systemctl stop db")
 	r.wait("the directory and the service to wait", func() error {
-		if out := r.muster("drift", "list", host, "-o", "json"); strings.Count(out, "the correction waits: it needs the mount /srv/data") < 2 {
+		if out := r.muster("drift", "list", host, "-o", "json"); strings.Count(out,
+			"the correction waits: it needs the mount /srv/data") < 2 {
 			return errors.New(out)
 		}
 		return nil
@@ -61,11 +62,13 @@ func missingMount(r *rig) {
 
 func failedSuccessor(r *rig) {
 	r.write("/etc/systemd/system/old.service", sleeper)
-	r.write("/etc/systemd/system/new.service", "[Service]\nType=oneshot\nExecStart=/bin/sh /etc/new.sh\n[Install]\nWantedBy=multi-user.target\n")
+	r.write("/etc/systemd/system/new.service",
+		"[Service]\nType=oneshot\nExecStart=/bin/sh /etc/new.sh\n[Install]\nWantedBy=multi-user.target\n")
 	const app = `{"name":"swap","files":[{"name":"s","path":"/etc/new.sh"}],"parameters":[{"name":"pw","key":"pw","value":"hunter22","schema":{"secret":true}}],
 		"services":[{"name":"old","enabled":true}]}`
 	r.install(app, "s", "echo no access with ${pw}; exit 1\n")
-	r.musterFails("application", "update", "swap", "--file", r.local("swap.json", `{"services":[{"name":"new","enabled":true}]}`), "--wait")
+	r.musterFails("application", "update", "swap", "--file",
+		r.local("swap.json", `{"services":[{"name":"new","enabled":true}]}`), "--wait")
 	changes := r.muster("change", "list", "--host", host, "--all", "-o", "json")
 	r.contains(changes, "no access with ***", "put back, since what replaces it failed")
 	if strings.Contains(changes+r.sh("journalctl -u muster-agent"), "hunter22") {

@@ -50,7 +50,8 @@ func TestUninstallOfFilesAndAccounts(t *testing.T) {
 	r.behavior("DryRunSaysThatAgentCannotBeAsked", func(r *rig) {
 		r.install(`{"name":"down","files":[{"name":"f","path":"/srv/down"}]}`)
 		r.sh("systemctl stop muster-agent")
-		r.waitMuster([]string{"host", "uninstall", host, "down", "--dry-run"}, "is unknown, since the machine cannot be asked")
+		r.waitMuster([]string{"host", "uninstall", host, "down", "--dry-run"},
+			"is unknown, since the machine cannot be asked")
 	})
 }
 
@@ -64,8 +65,10 @@ func restoresFiles(r *rig) {
 		{"name":"x","path":"/srv/f/a/b/x"},{"name":"y","path":"/srv/f/a/y"},{"name":"z","path":"/srv/f/out/in/z"},{"name":"h","path":"/etc/hosts"}]}`, "same", "same")
 	r.sh("rm /srv/f/same; systemctl restart muster-agent")
 	r.muster("host", "reapply", host, "files", "same", "--wait")
-	r.uninstallAsPredicted("files", "/srv/f/old => restored: content, owner daemon, mode 4750", "/srv/f/same => stays: it was there before",
-		"/srv/f/link => restored: the link to old", "/srv/f/a/b/x => removed: with /srv/f/a/b/, /srv/f/a/\n", "/srv/f/a/y => removed\n",
+	r.uninstallAsPredicted("files", "/srv/f/old => restored: content, owner daemon, mode 4750",
+		"/srv/f/same => stays: it was there before",
+		"/srv/f/link => restored: the link to old", "/srv/f/a/b/x => removed: with /srv/f/a/b/, /srv/f/a/\n",
+		"/srv/f/a/y => removed\n",
 		"/srv/f/dir => restored: mode 0755", "/srv/f/out => removed", "/etc/hosts => restored: content")
 	r.expect(tree, before)
 	r.sh("ln /srv/f/same /srv/f/twin; chmod 644 /srv/f/same")
@@ -79,7 +82,8 @@ func keepsData(r *rig) {
 	r.install(`{"name":"data","groups":[{"name":"db"}],"users":[{"name":"db","loginGroup":"db"},{"name":"writer"}],
 		"directories":[{"name":"d","path":"/srv/db","owner":"db","mode":"700"}],"files":[{"name":"f","path":"/srv/db/conf"}]}`)
 	r.sh("echo rows >/srv/db/table; echo mine >/home/writer/.profile")
-	r.uninstallAsPredicted("data", "/srv/db => stays: it contains table", "user db => stays: it owns /srv/db", "group db => stays: user db is in it",
+	r.uninstallAsPredicted("data", "/srv/db => stays: it contains table",
+		"user db => stays: it owns /srv/db", "group db => stays: user db is in it",
 		"user writer => stays: it owns /home/writer")
 	r.expect("stat -c '%U %a' /srv/db; ls /srv/db; cat /home/writer/.profile", "db 700\ntable\nmine")
 	r.muster("host", "install", host, "data", "--wait")
@@ -96,7 +100,8 @@ func restoresAccounts(r *rig) {
 		"users":[{"name":"ann","shell":"/bin/bash","fullName":"Ann","groups":["new"]},{"name":"bob"},{"name":"cy","home":"/srv/cy"}],
 		"files":[{"name":"k","path":"/home/bob/.ssh/authorized_keys","owner":"bob"},{"name":"p","path":"/home/bob/.profile"}]}`)
 	r.sh("usermod -p chosen ann")
-	r.uninstallAsPredicted("accounts", "user ann => restored: gecos, groups, shell", "user bob => removed: with /home/bob/", "user cy => removed",
+	r.uninstallAsPredicted("accounts", "user ann => restored: gecos, groups, shell",
+		"user bob => removed: with /home/bob/", "user cy => removed",
 		"/srv/cy => removed", "group new => removed", "group team => restored: gid 3000")
 	r.expect(accounts, before)
 	r.expect("getent shadow ann | cut -d: -f2", "chosen")
@@ -107,7 +112,8 @@ func restoresOldPath(r *rig) {
 	r.install(`{"name":"moved","files":[{"name":"f","path":"/srv/m/first"}]}`, "f", "ours")
 	r.muster("application", "update", "moved", "-f", r.local("edit.json", `{"name":"renamed"}`))
 	for _, path := range []string{"/srv/m/sub/second", "/srv/m/sub/second/third"} {
-		r.muster("file", "update", "f", "--application", "renamed", "-f", r.local("edit.json", `{"path":"`+path+`"}`), "--wait")
+		r.muster("file", "update", "f", "--application", "renamed", "-f",
+			r.local("edit.json", `{"path":"`+path+`"}`), "--wait")
 		r.expect("cat /srv/m/first "+path, "originalours")
 	}
 	r.uninstallAsPredicted("renamed")
@@ -123,14 +129,21 @@ func leavesUnreached(r *rig) {
 	r.expect("cat /srv/h/*", "originalBC")
 }
 
-// daemonDeb returns a package that starts a service and never stops it. The service copies its configuration to /run when it starts.
+// daemonDeb returns a package that starts a service and never stops it. The service copies its configuration to /run
+// when it starts.
 func daemonDeb(name string) guest.Deb {
-	return guest.Deb{Name: name, Version: "1", Scripts: map[string]string{"postinst": "#!/bin/sh\nsystemctl enable --now " + name}, Files: map[string]string{
-		"/etc/" + name + ".conf":       "packaged",
-		"/usr/share/" + name + "/page": "packaged",
-		"/usr/lib/systemd/system/" + name + ".service": "[Unit]\nStartLimitIntervalSec=0\n[Service]\nExecStartPre=/bin/cp /etc/%N.conf /run\n" +
-			"ExecStart=/bin/sleep infinity\n[Install]\nWantedBy=multi-user.target\n",
-	}}
+	return guest.Deb{
+		Name:    name,
+		Version: "1",
+		Scripts: map[string]string{"postinst": "#!/bin/sh\nsystemctl enable --now " + name},
+		Files: map[string]string{
+			"/etc/" + name + ".conf":       "packaged",
+			"/usr/share/" + name + "/page": "packaged",
+			"/usr/lib/systemd/system/" + name +
+				".service": "[Unit]\nStartLimitIntervalSec=0\n[Service]\nExecStartPre=/bin/cp /etc/%N.conf /run\n" +
+				"ExecStart=/bin/sleep infinity\n[Install]\nWantedBy=multi-user.target\n",
+		},
+	}
 }
 
 // installedDebs is a script that lists the test's installed packages with a prefix.
@@ -142,17 +155,30 @@ func TestUninstallOfPackagesAndServices(t *testing.T) {
 	r := start(t)
 	repo := guest.NewRepo(t)
 	conf := func(version string) guest.Deb {
-		return guest.Deb{Name: "t-conf", Version: version, Files: map[string]string{"/etc/t-a": version, "/etc/t-b": version, "/etc/t-c": version}}
+		return guest.Deb{
+			Name:    "t-conf",
+			Version: version,
+			Files:   map[string]string{"/etc/t-a": version, "/etc/t-b": version, "/etc/t-c": version},
+		}
 	}
 	for _, d := range []guest.Deb{
 		daemonDeb("t-old"), daemonDeb("t-new"), daemonDeb("t-shared"), conf("1"), conf("2"),
 		{Name: "t-dep-lib", Version: "1"}, {Name: "t-dep-tool", Version: "1", Depends: "t-dep-lib"},
-		{Name: "t-auto", Version: "1", Depends: "t-auto-old, t-auto-new, t-auto-kept"}, {Name: "t-auto-kept", Version: "1", Depends: "t-auto-deep"},
+		{
+			Name:    "t-auto",
+			Version: "1",
+			Depends: "t-auto-old, t-auto-new, t-auto-kept",
+		}, {Name: "t-auto-kept", Version: "1", Depends: "t-auto-deep"},
 		{Name: "t-auto-old", Version: "1"}, {Name: "t-auto-new", Version: "1"}, {Name: "t-auto-deep", Version: "1"},
 		{Name: "t-dep-rival", Version: "1", Control: []string{"Conflicts: t-dep-tool"}},
-		{Name: "t-dep-kill", Version: "1", Depends: "t-dep-lib", Scripts: map[string]string{
-			"postinst": "#!/bin/sh\nif mkdir /run/killed; then systemctl kill --kill-whom=main -s KILL muster-agent; fi",
-		}},
+		{
+			Name:    "t-dep-kill",
+			Version: "1",
+			Depends: "t-dep-lib",
+			Scripts: map[string]string{
+				"postinst": "#!/bin/sh\nif mkdir /run/killed; then systemctl kill --kill-whom=main -s KILL muster-agent; fi",
+			},
+		},
 	} {
 		repo.Add(t, d)
 	}
@@ -176,7 +202,8 @@ func TestUninstallOfPackagesAndServices(t *testing.T) {
 	})
 	r.behavior("PurgesWhatWasThere", func(r *rig) {
 		r.muster("host", "install", host, "old", "--wait")
-		r.uninstallAsPredicted("old --purge", "package t-old => removed: with its configuration", "/etc/t-old.conf => removed: with package t-old")
+		r.uninstallAsPredicted("old --purge", "package t-old => removed: with its configuration",
+			"/etc/t-old.conf => removed: with package t-old")
 		r.expect("test ! -e /etc/t-old.conf; systemctl is-active t-old || "+installedDebs("t-old"), "inactive")
 	})
 	r.behavior("PackageStaysUntilItsSuccessorIsInstalled", replacesPackages)
@@ -191,7 +218,8 @@ func keepsPackage(r *rig) {
 	r.uninstallAsPredicted("old", "package t-old => stays: it was there before", "restored: disabled; restarted")
 	r.expect(state, "edited\ndisabled\nactive")
 	r.install(`{"name":"off","services":[{"name":"t-old","enabled":false},{"name":"t-unit","enabled":true}],
-		"files":[{"name":"u","path":"/etc/systemd/system/t-unit.service"}]}`, "u", "[Service]\nExecStart=/bin/sleep infinity\n[Install]\nWantedBy=multi-user.target\n")
+		"files":[{"name":"u","path":"/etc/systemd/system/t-unit.service"}]}`, "u",
+		"[Service]\nExecStart=/bin/sleep infinity\n[Install]\nWantedBy=multi-user.target\n")
 	r.uninstallAsPredicted("off", "service t-old => restored: running", "t-unit unless it ran before => stopped")
 	r.expect(state, "edited\ndisabled\nactive")
 	r.expect("systemctl is-active t-unit || find /etc/systemd -name 't-unit*'", "inactive")
@@ -201,9 +229,11 @@ func removesPackage(r *rig) {
 	r.install(`{"name":"new","repositories":[{"name":"extra","location":"[trusted=yes] file:/srv/debs ./"}],"packages":[{"name":"t-new"}],
 		"directories":[{"name":"d","path":"/usr/share/t-new"}],"services":[{"name":"t-new","enabled":true}],
 		"files":[{"name":"c","path":"/etc/t-new.conf"},{"name":"p","path":"/usr/share/t-new/page"}]}`)
-	r.uninstallAsPredicted("new", "package t-new => removed", "/etc/t-new.conf => restored: the version of package t-new", "service t-new => stopped",
+	r.uninstallAsPredicted("new", "package t-new => removed",
+		"/etc/t-new.conf => restored: the version of package t-new", "service t-new => stopped",
 		"/usr/share/t-new/page => removed: with package t-new", "/usr/share/t-new => removed", "repository extra => removed")
-	r.expect("test ! -e /usr/share/t-new; test ! -e /etc/apt/sources.list.d/extra.sources; systemctl is-active t-new || "+installedDebs("t-new"), "inactive")
+	r.expect("test ! -e /usr/share/t-new; test ! -e /etc/apt/sources.list.d/extra.sources; systemctl is-active t-new || "+
+		installedDebs("t-new"), "inactive")
 	r.expect("cat /etc/t-new.conf", "packaged")
 }
 
@@ -230,7 +260,9 @@ func handsOver(r *rig) {
 
 func replacesPackages(r *rig) {
 	swap := func(name string) []string {
-		return []string{"application", "update", "swap", "-f", r.local("swap.json", `{"packages":[{"name":"`+name+`"}]}`), "--wait"}
+		return []string{
+			"application", "update", "swap", "-f", r.local("swap.json", `{"packages":[{"name":"`+name+`"}]}`), "--wait",
+		}
 	}
 	r.install(`{"name":"swap","packages":[{"name":"t-dep-rival"}]}`)
 	r.musterFails(swap("t-dep-typo")...)
@@ -247,7 +279,8 @@ func showsRefusals(r *rig) {
 	const refusal = "would also remove t-dep-tool"
 	r.install(`{"name":"lib","packages":[{"name":"t-dep-lib"}],"users":[{"name":"lib"}]}`)
 	r.sh("apt-get install -y t-dep-tool")
-	r.contains(r.predicted("install", r.create(`{"name":"rival","packages":[{"name":"t-dep-rival"}]}`)), "would fail", refusal)
+	r.contains(r.predicted("install", r.create(`{"name":"rival","packages":[{"name":"t-dep-rival"}]}`)),
+		"would fail", refusal)
 	r.contains(r.predicted("uninstall", "lib"), "would fail", refusal, "user lib => removed")
 	r.contains(r.musterFails("host", "uninstall", host, "lib", "--wait"), refusal)
 	r.expect("getent passwd lib || "+installedDebs("t-dep"), "t-dep-lib=1\nt-dep-tool=1")

@@ -47,15 +47,18 @@ func startFarm(t *testing.T) *farm {
 	f.publish()
 	listener, err := f.net.Listen(8099)
 	f.must(err)
-	mirror := &http.Server{ReadHeaderTimeout: limit, Handler: http.HandlerFunc(func(w http.ResponseWriter, req *http.Request) {
-		if f.mirrorDown.Load() {
-			http.NotFound(w, req)
-			return
-		}
-		req.Header.Del("If-Modified-Since") // it counts only seconds
-		repo := map[bool]*guest.Repo{false: f.main, true: f.security}[strings.HasPrefix(req.URL.Path, "/security")]
-		http.ServeFile(w, req, filepath.Join(repo.Dir, filepath.Base(req.URL.Path)))
-	})}
+	mirror := &http.Server{
+		ReadHeaderTimeout: limit,
+		Handler: http.HandlerFunc(func(w http.ResponseWriter, req *http.Request) {
+			if f.mirrorDown.Load() {
+				http.NotFound(w, req)
+				return
+			}
+			req.Header.Del("If-Modified-Since") // it counts only seconds
+			repo := map[bool]*guest.Repo{false: f.main, true: f.security}[strings.HasPrefix(req.URL.Path, "/security")]
+			http.ServeFile(w, req, filepath.Join(repo.Dir, filepath.Base(req.URL.Path)))
+		}),
+	}
 	go func() { _ = mirror.Serve(listener) }()
 	t.Cleanup(func() { _ = mirror.Close() })
 	token, err := f.site.EnrollToken(t.Context(), 3)
@@ -79,15 +82,21 @@ func startFarm(t *testing.T) *farm {
 func (f *farm) worker(version string) guest.Deb {
 	program, err := os.ReadFile("/bin/sleep")
 	f.must(err)
-	return guest.Deb{Name: "worker", Version: version, Files: map[string]string{
-		"/usr/bin/worker":                    string(program),
-		"/lib/systemd/system/worker.service": "[Service]\nExecStart=/usr/bin/worker 1d\n[Install]\nWantedBy=multi-user.target\n",
-	}}
+	return guest.Deb{
+		Name:    "worker",
+		Version: version,
+		Files: map[string]string{
+			"/usr/bin/worker":                    string(program),
+			"/lib/systemd/system/worker.service": "[Service]\nExecStart=/usr/bin/worker 1d\n[Install]\nWantedBy=multi-user.target\n",
+		},
+	}
 }
 
 func (f *farm) publish() {
 	for suite, repo := range map[string]*guest.Repo{"stable": f.main, "stable-security": f.security} {
-		cmd := exec.Command("sh", "-ec", `rm -f Release; text=$(apt-ftparchive -o APT::FTPArchive::Release::Suite=$0 release .); echo "$text" >Release`, suite)
+		cmd := exec.Command("sh", "-ec",
+			`rm -f Release; text=$(apt-ftparchive -o APT::FTPArchive::Release::Suite=$0 release .); echo "$text" >Release`,
+			suite)
 		cmd.Dir = repo.Dir
 		f.must(cmd.Run())
 	}
@@ -97,15 +106,18 @@ func (f *farm) publish() {
 func (f *farm) waitHosts(selector, want string) {
 	f.t.Helper()
 	f.wait(selector, func() error {
-		out, err := f.asAdministrator("muster", "host", "list", selector, "--sort", "name", "-o", "name").Output() // without warnings
-		if got := strings.Join(strings.Fields(strings.ReplaceAll(string(out), f.site.Env+"/", "")), " "); err == nil && got != want {
+		// Without warnings.
+		out, err := f.asAdministrator("muster", "host", "list", selector, "--sort", "name", "-o", "name").Output()
+		if got := strings.Join(strings.Fields(strings.ReplaceAll(string(out), f.site.Env+"/", "")), " "); err == nil &&
+			got != want {
 			err = fmt.Errorf("it matches %q, want %q", got, want)
 		}
 		return err
 	})
 }
 
-// withFirmware runs muster, and boots the guests that reboot meanwhile, except one. It returns how often each went down.
+// withFirmware runs muster, and boots the guests that reboot meanwhile, except one. It returns how often each went
+// down.
 func (f *farm) withFirmware(stayDown *rig, args ...string) (out string, reboots []int, err error) {
 	done := make(chan struct{})
 	go func() {
@@ -131,9 +143,11 @@ func (f *farm) withFirmware(stayDown *rig, args ...string) (out string, reboots 
 	}
 }
 
-// underLoad sends requests through HAProxy and to each server until stop is called, which checks that none failed and that two always served.
+// underLoad sends requests through HAProxy and to each server until stop is called, which checks that none failed and
+// that two always served.
 func (f *farm) underLoad() (stop func()) {
-	config := "defaults\nmode http\ntimeout connect 5s\ntimeout client 1m\ntimeout server 30s\nretries 3\nretry-on all-retryable-errors\noption redispatch 1\n" +
+	config := "defaults\nmode http\ntimeout connect 5s\ntimeout client 1m\ntimeout server 30s\nretries 3\n" +
+		"retry-on all-retryable-errors\noption redispatch 1\n" +
 		"listen web\nbind " + f.net.Address + ":8098\n"
 	for i, web := range f.webs {
 		config += fmt.Sprintf("server web%d %s:80 check inter 200 fall 2 rise 2\n", i+1, web.guest.Address)
@@ -144,9 +158,13 @@ func (f *farm) underLoad() (stop func()) {
 		_ = proxy.Process.Kill()
 		_ = proxy.Wait()
 	})
-	cl := &http.Client{Timeout: limit, Transport: &http.Transport{
-		DisableKeepAlives: true, DialContext: func(_ context.Context, _, address string) (net.Conn, error) { return f.net.Dial(address) },
-	}}
+	cl := &http.Client{
+		Timeout: limit,
+		Transport: &http.Transport{
+			DisableKeepAlives: true,
+			DialContext:       func(_ context.Context, _, address string) (net.Conn, error) { return f.net.Dial(address) },
+		},
+	}
 	serves := func(address string) bool {
 		resp, err := cl.Get("http://" + address)
 		if err != nil {
@@ -176,7 +194,8 @@ func (f *farm) underLoad() (stop func()) {
 			if !serves(f.net.Address + ":8098") {
 				failed++
 			}
-			fewest = min(fewest, len(f.webs)-len(down(down(f.webs)))) // asked twice, since one may return while the next is asked
+			// asked twice, since one may return while the next is asked
+			fewest = min(fewest, len(f.webs)-len(down(down(f.webs))))
 		}
 	})
 	return func() {
@@ -191,7 +210,9 @@ func (f *farm) underLoad() (stop func()) {
 
 func TestWebServersArePatchedAndRebootedOneAtATime(t *testing.T) {
 	f := startFarm(t)
-	for _, part := range []func(*farm){listsUpdates, patchesInWaves, patchesWithoutOtherRights, staysUpAfterFailedInstallation, stopsAtHostThatStaysDown} {
+	for _, part := range []func(*farm){
+		listsUpdates, patchesInWaves, patchesWithoutOtherRights, staysUpAfterFailedInstallation, stopsAtHostThatStaysDown,
+	} {
 		part(f)
 		if t.Failed() {
 			return
@@ -201,8 +222,13 @@ func TestWebServersArePatchedAndRebootedOneAtATime(t *testing.T) {
 
 func listsUpdates(f *farm) {
 	f.waitHosts("updates:unknown", "web1 web2 web3")
-	f.muster("host", "install", "web1", f.create(`{"name":"app","packages":[{"name":"stated","version":"1.0"}]}`), "--wait")
-	fix := guest.Deb{Name: "tls", Version: "1.1", Scripts: map[string]string{"postinst": "#!/bin/sh\ntouch /run/reboot-required\n"}}
+	f.muster("host", "install", "web1",
+		f.create(`{"name":"app","packages":[{"name":"stated","version":"1.0"}]}`), "--wait")
+	fix := guest.Deb{
+		Name:    "tls",
+		Version: "1.1",
+		Scripts: map[string]string{"postinst": "#!/bin/sh\ntouch /run/reboot-required\n"},
+	}
 	f.main.Add(f.t, fix, guest.Deb{Name: "stated", Version: "1.1"}, f.worker("1.1"))
 	f.must(os.Link(filepath.Join(f.main.Dir, "tls_1.1_all.deb"), filepath.Join(f.security.Dir, "tls_1.1_all.deb")))
 	f.security.Add(f.t)
@@ -219,7 +245,8 @@ func listsUpdates(f *farm) {
 		f.t.Error("the plan has an update that is not for security")
 	}
 	f.waitHosts("updates:security reboot:no", "web1 web2 web3")
-	f.contains(f.muster("inventory", "package", "list", "--updates", "-o", "csv"), "web1,production,stated,1.0,1.1,,pinned", "web2,production,tls,1.0,1.1,true,")
+	f.contains(f.muster("inventory", "package", "list", "--updates", "-o", "csv"),
+		"web1,production,stated,1.0,1.1,,pinned", "web2,production,tls,1.0,1.1,true,")
 
 	f.mirrorDown.Store(true)
 	f.muster("inventory", "run", "web2", "updates")
@@ -229,7 +256,8 @@ func listsUpdates(f *farm) {
 
 func patchesInWaves(f *farm) {
 	stop := f.underLoad()
-	_, reboots, err := f.withFirmware(nil, "host", "patch", "-q", "*", "--security", "--reboot", "if-needed", "--batch", "1", "--wait",
+	_, reboots, err := f.withFirmware(nil, "host", "patch", "-q", "*", "--security",
+		"--reboot", "if-needed", "--batch", "1", "--wait",
 		"--check", "systemctl is-active web")
 	stop()
 	if err != nil || !slices.Equal(reboots, []int{1, 1, 1}) {
@@ -247,12 +275,14 @@ func patchesInWaves(f *farm) {
 func patchesWithoutOtherRights(f *farm) {
 	web1 := f.webs[0]
 	allow := func(web *rig, what string) {
-		web.sh("sed -i 's/ run / run --allow " + what + " /' /etc/systemd/system/muster-agent.service; systemctl daemon-reload; systemctl restart muster-agent")
+		web.sh("sed -i 's/ run / run --allow " + what +
+			" /' /etc/systemd/system/muster-agent.service; systemctl daemon-reload; systemctl restart muster-agent")
 	}
 	allow(web1, "patch")
 	allow(f.webs[2], "changes")
 	f.waitHosts(`fact.allow:"inventory,patch","inventory,changes"`, "web1 web3")
-	f.contains(f.muster("host", "reboot", "-q", "*", "--dry-run"), "production/web3: would fail: the machine does not allow patch")
+	f.contains(f.muster("host", "reboot", "-q", "*", "--dry-run"),
+		"production/web3: would fail: the machine does not allow patch")
 
 	const invocation = "systemctl show worker -p InvocationID"
 	before := web1.sh(invocation)
@@ -268,7 +298,11 @@ func patchesWithoutOtherRights(f *farm) {
 }
 
 func staysUpAfterFailedInstallation(f *farm) {
-	f.main.Add(f.t, guest.Deb{Name: "tls", Version: "1.2", Scripts: map[string]string{"postinst": "#!/bin/sh\ntouch /run/reboot-required\ntest -e /repaired\n"}})
+	f.main.Add(f.t, guest.Deb{
+		Name:    "tls",
+		Version: "1.2",
+		Scripts: map[string]string{"postinst": "#!/bin/sh\ntouch /run/reboot-required\ntest -e /repaired\n"},
+	})
 	f.publish()
 	out, reboots, err := f.withFirmware(nil, "host", "patch", "-q", "name:web1", "--reboot", "always", "--wait")
 	f.contains(out, "a reboot is pending")
@@ -286,7 +320,8 @@ func staysUpAfterFailedInstallation(f *farm) {
 
 func stopsAtHostThatStaysDown(f *farm) {
 	web1 := f.webs[0]
-	out, reboots, err := f.withFirmware(web1, "host", "reboot", "-q", "name:web1,web2", "--batch", "1", "--reboot-timeout", "5s", "--wait")
+	out, reboots, err := f.withFirmware(web1, "host", "reboot", "-q", "name:web1,web2",
+		"--batch", "1", "--reboot-timeout", "5s", "--wait")
 	f.contains(out, "not back from its reboot within 5s", "1 failed, 1 pending")
 	if err == nil || !slices.Equal(reboots, []int{1, 0, 0}) {
 		f.t.Fatalf("the hosts rebooted %v times: %v", reboots, err)

@@ -55,7 +55,8 @@ func TestPluginPageWorksAsPrinted(t *testing.T) {
 	r.sh("test ! -e /etc/shop/flags/b; test ! -e /etc/muster-agent/collections/shipped")
 	r.write("/root/app/definition.json", shipped)
 	r.write("/root/app/files/p", script)
-	r.expect("for verb in check apply check; do muster-agent $verb /root/app >/dev/null || echo $verb $?; done", "check 2\napply 2")
+	r.expect("for verb in check apply check; do muster-agent $verb /root/app >/dev/null || echo $verb $?; done",
+		"check 2\napply 2")
 }
 
 // moodyPlugin works until /run/misbehave exists.
@@ -137,7 +138,8 @@ func TestShippedArchiveAndLinkAreWatchedAndRemoved(t *testing.T) {
 	second := r.guest.MustRun(t, "tar", "cz", "-C", "/", "etc/shells")
 	r.contains(r.muster(upload(second, "--dry-run")...), "depends on /srv/next.tgz")
 	r.muster(upload(second, "--wait")...)
-	r.muster("application", "update", "next", "-f", r.local("edit.json", `{"risky":{"timeout":5,"check":["false"]}}`), "--wait")
+	r.muster("application", "update", "next", "-f",
+		r.local("edit.json", `{"risky":{"timeout":5,"check":["false"]}}`), "--wait")
 	r.contains(r.musterFails(upload(archive, "--wait")...), "undone:")
 	r.expect("ls /srv/next/etc", "shells")
 

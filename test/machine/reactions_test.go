@@ -19,12 +19,14 @@ func removesAccounts(r *rig) {
 		"groups": [{"name": "gone", "ensure": "absent"}, {"name": "team", "ensure": "absent"}], "users": [{"name": "gone", "ensure": "absent"}]}`)
 	r.expect(`cat /etc/passwd /etc/group | grep -c 'gone\|team' || test ! -e /etc/gone.conf`, "0")
 	r.muster("host", "uninstall", host, "clean", "--wait")
-	r.expect("gpasswd -M $(getent group team | cut -d: -f4 | tr , '\\n' | sort | paste -sd,) team; "+accounts+" && id gone", before)
+	r.expect("gpasswd -M $(getent group team | cut -d: -f4 | tr , '\\n' | sort | paste -sd,) team; "+
+		accounts+" && id gone", before)
 }
 
 func reactsOffline(r *rig) {
-	r.write("/etc/systemd/system/web.service", "[Service]\nExecStart=/bin/sleep infinity\nExecReload=/bin/sh -c 'echo $(cat /srv/web/*) >>/run/loaded'\n"+
-		"[Install]\nWantedBy=multi-user.target\n")
+	r.write("/etc/systemd/system/web.service",
+		"[Service]\nExecStart=/bin/sleep infinity\nExecReload=/bin/sh -c 'echo $(cat /srv/web/*) >>/run/loaded'\n"+
+			"[Install]\nWantedBy=multi-user.target\n")
 	r.sh("systemctl daemon-reload")
 	r.install(`{"format": 2, "name": "web", "drift": "enforce", "parameters": [{"key": "sites", "value": ["a"]}],
 		"files": [{"name": "site", "each": "${sites}", "path": "/srv/web/${item}", "content": "${item}", "validate": ["grep", "-qv", "bad", "%s"]}],

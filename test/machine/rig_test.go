@@ -74,8 +74,13 @@ func startNodes(t *testing.T, nodes int, serverArgs ...string) *rig {
 	r := &rig{t: t, bin: testenv.Programs(t), dir: t.TempDir(), net: guest.NewNetwork(t)}
 	var err error
 	r.site, err = site.Start(t.Context(), site.Config{
-		Bin: r.bin, Dir: t.TempDir(), Nodes: nodes, Host: r.net.Address, Prefix: []string{"ip", "netns", "exec", r.net.Name}, Args: serverArgs,
-		Dial: func(_ context.Context, _, address string) (net.Conn, error) { return r.net.Dial(address) },
+		Bin:    r.bin,
+		Dir:    t.TempDir(),
+		Nodes:  nodes,
+		Host:   r.net.Address,
+		Prefix: []string{"ip", "netns", "exec", r.net.Name},
+		Args:   serverArgs,
+		Dial:   func(_ context.Context, _, address string) (net.Conn, error) { return r.net.Dial(address) },
 	})
 	r.must(err)
 	t.Cleanup(func() {
@@ -125,8 +130,10 @@ func (r *rig) asAdministrator(args ...string) *exec.Cmd {
 	cmd := r.net.Command(append([]string{"timeout", fmt.Sprint(limit.Seconds())}, args...)...)
 	cmd.Dir = r.dir
 	cmd.Env = []string{
-		"PATH=" + r.bin + ":" + os.Getenv("PATH"), "HOME=" + r.dir, "MUSTER_API=" + cmp.Or(r.api, r.site.Nodes[0].API()), "MUSTER_USER=admin",
-		"MUSTER_PASSWORD_FILE=" + r.site.AdminPasswordFile(), "MUSTER_ORGANIZATION=" + r.site.Org, "MUSTER_ENVIRONMENT=" + r.site.Env,
+		"PATH=" + r.bin + ":" + os.Getenv("PATH"), "HOME=" + r.dir,
+		"MUSTER_API=" + cmp.Or(r.api, r.site.Nodes[0].API()), "MUSTER_USER=admin",
+		"MUSTER_PASSWORD_FILE=" + r.site.AdminPasswordFile(), "MUSTER_ORGANIZATION=" + r.site.Org,
+		"MUSTER_ENVIRONMENT=" + r.site.Env,
 	}
 	return cmd
 }
@@ -226,7 +233,8 @@ func (r *rig) contains(text string, parts ...string) {
 // wait repeats check until it returns nil.
 func (r *rig) wait(what string, check func() error) {
 	r.t.Helper()
-	if err := poll.Wait(context.Background(), what, limit, func(context.Context) (bool, error) { return true, check() }); err != nil {
+	if err := poll.Wait(context.Background(), what, limit,
+		func(context.Context) (bool, error) { return true, check() }); err != nil {
 		r.t.Fatal(err)
 	}
 }

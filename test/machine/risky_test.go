@@ -7,7 +7,8 @@ import (
 	"testing"
 )
 
-// setRisky replaces the mark of an application. Changes that must be kept get a long timeout, and those that must be undone a short one.
+// setRisky replaces the mark of an application. Changes that must be kept get a long timeout, and those that must be
+// undone a short one.
 func (r *rig) setRisky(app, mark string) {
 	r.t.Helper()
 	r.muster("application", "update", app, "-f", r.local("risky.json", `{"risky":`+mark+`}`), "--wait")
@@ -36,7 +37,8 @@ func TestRiskyNetworkChangeIsUndone(t *testing.T) {
 
 	r.setRisky("net", `{"timeout":5}`)
 	wrong := fmt.Sprintf(network, "192.0.2.9")
-	r.contains(r.muster(r.uploadArgs("net", wrong, "--dry-run")...), "risky: undone unless the agent reaches the bus again within 5 s")
+	r.contains(r.muster(r.uploadArgs("net", wrong, "--dry-run")...),
+		"risky: undone unless the agent reaches the bus again within 5 s")
 	const why = "undone: the agent did not reach the bus again within 5 s"
 	out := r.musterFails(r.uploadArgs("net", wrong, "--wait")...)
 	r.contains(out, why, "put back: /etc/addresses", "restart service addresses")
@@ -63,11 +65,13 @@ func TestRiskyFirewallChangeIsUndone(t *testing.T) {
 		"directories":[{"name":"d","path":"/srv/out","owner":"gate"}],"files":[{"name":"conf","path":"/srv/out/conf"}],"resources":[
 		{"collection":"firewall","name":"out","attributes":{"rules":[{"direction":"output","action":"accept","protocol":"tcp"}]}}]}`, "conf", "mine")
 	r.install(`{"name":"closed","resources":[{"collection":"firewall","name":"closed","attributes":{"policy":{"output":"drop"}}}]}`)
-	const show = "nft list table inet muster; stat -c %U /srv/out; cat /srv/out/conf; sort /var/lib/muster-agent/originals/records | uniq"
+	const show = "nft list table inet muster; stat -c %U /srv/out; cat /srv/out/conf; " +
+		"sort /var/lib/muster-agent/originals/records | uniq"
 	before := r.sh(show)
 
 	r.setRisky("out", `{"timeout":5}`) // the established connection survives the removal of the rule
-	r.contains(r.musterFails("host", "uninstall", host, "out", "--wait"), "undone: the agent did not reach the bus again", "firewall rule set out")
+	r.contains(r.musterFails("host", "uninstall", host, "out", "--wait"),
+		"undone: the agent did not reach the bus again", "firewall rule set out")
 	r.expect(show, before)
 
 	r.sh("systemctl disable --now muster-agent; systemctl enable nftables; nft delete table inet muster")
@@ -84,7 +88,8 @@ func TestRiskyChangeOfAgentIsUndone(t *testing.T) {
 		"services":[{"name":"muster-agent","enabled":true}]}`, "conf", good)
 
 	r.setRisky("agent", `{"timeout":5}`)
-	r.contains(r.musterFails(r.uploadArgs("agent", "nonsense: 1", "--wait")...), "undone: the agent stopped, and was not back within 5 s")
+	r.contains(r.musterFails(r.uploadArgs("agent", "nonsense: 1", "--wait")...),
+		"undone: the agent stopped, and was not back within 5 s")
 	r.expect("cat /etc/muster-agent/agent.yaml", good)
 	r.waitUnguarded()
 
@@ -118,10 +123,12 @@ func TestRiskyChangeNeedsItsCheck(t *testing.T) {
 
 	r.setRisky(app, `{"timeout":5,"check":["sh","-c","cat /srv/conf; exit 3"]}`)
 	r.muster("host", "reapply", host, "--wait") // it changes nothing, so nothing is checked
-	r.contains(r.musterFails("setting", "set", "v", "bad", "--host", host, "--wait"), "undone: the check", "then: run /srv/load")
+	r.contains(r.musterFails("setting", "set", "v", "bad", "--host", host, "--wait"),
+		"undone: the check", "then: run /srv/load")
 	r.expect("cat /srv/conf /loaded", "good\nbad\ngood")
 
-	r.write("/alone.json", `{"name":"alone","directories":[{"name":"d","path":"/srv/alone/d","risky":{"timeout":5,"check":["false"]}}]}`)
+	r.write("/alone.json",
+		`{"name":"alone","directories":[{"name":"d","path":"/srv/alone/d","risky":{"timeout":5,"check":["false"]}}]}`)
 	r.contains(r.sh("! muster-agent apply /alone.json"), "was undone: the check `false` did not pass", "1 failed")
 	r.sh("test ! -e /srv/alone")
 }
@@ -145,7 +152,8 @@ func TestRiskyChangeIsUndoneOnFullDisk(t *testing.T) {
 	r := start(t)
 	r.sh(`systemctl stop muster-agent; mount -t tmpfs -o size=8m,mode=755 small /srv; cp -a /var/lib/muster-agent /srv/state
 		mount --bind /srv/state /var/lib/muster-agent; echo old >/srv/conf; systemctl start muster-agent`)
-	app := r.create(`{"name":"app","risky":{"timeout":5,"check":["cp","/dev/zero","/srv/filler"]},"files":[{"name":"conf","path":"/srv/conf"}]}`, "conf", "new")
+	app := r.create(
+		`{"name":"app","risky":{"timeout":5,"check":["cp","/dev/zero","/srv/filler"]},"files":[{"name":"conf","path":"/srv/conf"}]}`, "conf", "new")
 	r.contains(r.musterFails("host", "install", host, app, "--wait"), "undone: the check")
 	r.expect("cat /srv/conf", "old")
 }

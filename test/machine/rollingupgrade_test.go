@@ -18,15 +18,20 @@ import (
 // recorded is a line of sh that adds a step to /root/steps, and then waits while /root/hold names that step.
 const recorded = `echo "$step" >>/root/steps; while grep -qsxF "$step" /root/hold; do sleep 0.1; done`
 
-// shopPackage returns a package during whose upgrade nginx answers 403. HAProxy passes that on until three of its checks have failed.
+// shopPackage returns a package during whose upgrade nginx answers 403. HAProxy passes that on until three of its
+// checks have failed.
 func shopPackage(version string) guest.Deb {
-	return guest.Deb{Name: "shop", Version: version, Scripts: map[string]string{"postinst": `#!/bin/sh -e
+	return guest.Deb{
+		Name:    "shop",
+		Version: version,
+		Scripts: map[string]string{"postinst": `#!/bin/sh -e
 [ -n "$2" ] || exit 0
 rm /var/www/shop/index.html
 step=upgrade; ` + recorded + `
 sleep 2
 echo "shop on $(uname -n) ` + version + `" >/var/www/shop/index.html
-`}}
+`},
+	}
 }
 
 // The leader is killed while web1 installs its updates, and again while the balancer drains web3.
@@ -52,20 +57,25 @@ func TestRollingUpgradeLosesNoRequestAndRepeatsNoStep(t *testing.T) {
 
 	stop := lb.sendRequests()
 	var out strings.Builder
-	run := r.net.Command(filepath.Join(r.bin, "muster"), "rollout", "orchestration", "run", "upgrade", "--wait", "--timeout", "20m")
+	run := r.net.Command(filepath.Join(r.bin, "muster"), "rollout", "orchestration",
+		"run", "upgrade", "--wait", "--timeout", "20m")
 	run.Env = r.asAdministrator().Env
 	run.Stdout = &out
 	run.Stderr = &out
 	r.must(run.Start())
 	wait := sync.OnceValue(run.Wait)
-	t.Cleanup(func() { _, _ = run.Process.Kill(), wait(); t.Log(out.String()) })
+	t.Cleanup(func() {
+		_, _ = run.Process.Kill(), wait()
+		t.Log(out.String())
+	})
 	webs[0].killLeaderAt("upgrade")
 	lb.killLeaderAt("drain Prod:web3")
 	r.must(wait())
 	stop()
 
 	r.contains(out.String(), "3 of 3 hosts succeeded")
-	lb.expect("cat /root/steps", "drain Prod:web1\nready Prod:web1\ndrain Prod:web2\nready Prod:web2\ndrain Prod:web3\nready Prod:web3")
+	lb.expect("cat /root/steps",
+		"drain Prod:web1\nready Prod:web1\ndrain Prod:web2\nready Prod:web2\ndrain Prod:web3\nready Prod:web3")
 	for _, web := range webs {
 		web.expect("cat /root/steps", "upgrade\ncheck")
 	}
@@ -105,7 +115,8 @@ func (r *rig) record(name, program, step string) {
 	r.sh("chmod +x /usr/local/sbin/" + name)
 }
 
-// killLeaderAt kills the leader while the guest is held at a step. It lets the step end at once, and restarts the node when another one leads.
+// killLeaderAt kills the leader while the guest is held at a step. It lets the step end at once, and restarts the node
+// when another one leads.
 func (r *rig) killLeaderAt(step string) {
 	r.t.Helper()
 	r.waitSh("grep -qxF '" + step + "' /root/steps")
@@ -119,7 +130,8 @@ func (r *rig) killLeaderAt(step string) {
 	r.must(r.site.WaitReady(r.t.Context(), leader))
 }
 
-// sendRequests asks the guest for its page until stop is called, which checks that each response was a page of the shop.
+// sendRequests asks the guest for its page until stop is called, which checks that each response was a page of the
+// shop.
 func (r *rig) sendRequests() (stop func()) {
 	ctx, cancel := context.WithCancel(r.t.Context())
 	var wg sync.WaitGroup

@@ -9,7 +9,8 @@ import (
 
 func TestBrokenTemplateStopsAtTheCanary(t *testing.T) {
 	r := start(t)
-	const unit = "[Service]\nExecStartPre=/bin/sh -n /etc/shop.sh\nExecStart=/bin/sh /etc/shop.sh\n[Install]\nWantedBy=multi-user.target\n"
+	const unit = "[Service]\nExecStartPre=/bin/sh -n /etc/shop.sh\nExecStart=/bin/sh /etc/shop.sh\n[Install]\n" +
+		"WantedBy=multi-user.target\n"
 	r.install(`{"name":"shop","services":[{"name":"shop","enabled":true}],"files":[
 		{"name":"unit","path":"/etc/systemd/system/shop.service","mode":"644"},{"name":"conf","path":"/etc/shop.sh","mode":"644"}]}`,
 		"unit", unit, "conf", "exec sleep 10000\n")
@@ -23,7 +24,8 @@ func TestBrokenTemplateStopsAtTheCanary(t *testing.T) {
 	const observe = "cat /etc/shop.sh; systemctl show shop -p ActiveState -p InvocationID"
 	untouched := r.sh(observe)
 
-	out := r.musterFails("file", "upload", "conf", r.local("broken", "exec sleep (\n"), "--application", "shop", "--canary", host, "--wait")
+	out := r.musterFails("file", "upload", "conf", r.local("broken", "exec sleep (\n"),
+		"--application", "shop", "--canary", host, "--wait")
 	t.Log(out)
 	r.contains(out, "the canary failed", "1 failed, 1 pending", "shop")
 	canary.sh("! systemctl is-active shop")
@@ -40,5 +42,6 @@ func TestBrokenTemplateStopsAtTheCanary(t *testing.T) {
 	r.waitDrift(1)
 	r.muster("drift", "reapply", "applications/shop/files/conf", "-q", "app:shop", "--wait")
 	t.Log(r.waitMuster([]string{"host", "timeline", host},
-		"Edit file /etc/shop.sh of application shop, by admin", "failed", "reverted rollout", "files/conf has drifted", "files/conf is in sync again"))
+		"Edit file /etc/shop.sh of application shop, by admin", "failed", "reverted rollout",
+		"files/conf has drifted", "files/conf is in sync again"))
 }

@@ -38,15 +38,17 @@ func TestLocalUserGainsNothing(t *testing.T) {
 		app := r.create(`{"name":"home","users":[{"name":"worker","home":"/home/eve/homes/worker"}]}`)
 		r.contains(r.musterFails("host", "install", host, app, "--wait"), "unsafe path")
 		r.sh("test ! -e /etc/worker")
-		app = r.create(`{"name":"race","users":[{"name":"racer","home":"/home/eve/later/racer"}]}`) // the link could come after the check
+		// The link could come after the check.
+		app = r.create(`{"name":"race","users":[{"name":"racer","home":"/home/eve/later/racer"}]}`)
 		r.contains(r.musterFails("host", "install", host, app, "--wait"), "unsafe path", "createHome")
 	})
 }
 
 func TestApplicationsShareResourcesUnderDifferentNames(t *testing.T) {
 	r := start(t)
-	r.write("/etc/systemd/system/real.service", "[Unit]\nStartLimitIntervalSec=0\n[Service]\nExecStart=/bin/sleep infinity\n"+
-		"[Install]\nWantedBy=multi-user.target\nAlias=alias.service\n")
+	r.write("/etc/systemd/system/real.service",
+		"[Unit]\nStartLimitIntervalSec=0\n[Service]\nExecStart=/bin/sleep infinity\n"+
+			"[Install]\nWantedBy=multi-user.target\nAlias=alias.service\n")
 	r.write("/usr/lib/t-old", "original")
 	for name, spelling := range map[string]string{"real": "/usr/lib", "alias": "/lib"} {
 		r.create(strings.NewReplacer("NAME", name, "DIR", spelling).Replace(`{"name":"NAME","services":[{"name":"NAME","enabled":true}],
@@ -59,7 +61,8 @@ func TestApplicationsShareResourcesUnderDifferentNames(t *testing.T) {
 		r.expect("systemctl is-active real; cat /lib/t-old /lib/t-dir/new", "active\n"+last+last)
 		r.waitDrift(0)
 		r.uninstallAsPredicted(last, "t-old => restored: content", "new => removed")
-		r.expect("test ! -e /lib/t-dir; systemctl is-active real || systemctl is-enabled real || cat /lib/t-old", "inactive\ndisabled\noriginal")
+		r.expect("test ! -e /lib/t-dir; systemctl is-active real || systemctl is-enabled real || cat /lib/t-old",
+			"inactive\ndisabled\noriginal")
 	}
 	r.muster("host", "install", host, "real", "--wait")
 	r.muster("file", "update", "o", "--application", "real", "-f", r.local("edit.json", `{"path":"/lib/t-old"}`), "--wait")

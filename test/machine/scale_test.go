@@ -84,8 +84,8 @@ func TestThousandsOfResourcesSurviveKillsOfAgent(t *testing.T) {
 
 func largePath(app, file int) string { return fmt.Sprintf("/srv/app%02d/%03d", app, file) }
 
-// describe creates an application whose script logs each of its runs. Each file contains its path. The files are uploaded as a tree,
-// which is one request; on the host each is a resource.
+// describe creates an application whose script logs each of its runs. Each file contains its path. The files are
+// uploaded as a tree, which is one request; on the host each is a resource.
 func (h *largeHost) describe(app int) string {
 	name := fmt.Sprintf("app%02d", app)
 	h.create(fmt.Sprintf(`{"name":%[1]q,"trees":[{"name":"t","path":"/srv/%[1]s"}],"files":[{"name":"script","path":"/opt/%[1]s/script","mode":"755"}],
@@ -109,8 +109,8 @@ func (h *largeHost) kill() {
 	h.kills++
 }
 
-// change runs a command, kills the agent meanwhile, and waits for the changes. Only the script of the application app may be
-// interrupted; as an operator would, change then looks whether it has run.
+// change runs a command, kills the agent meanwhile, and waits for the changes. Only the script of the application app
+// may be interrupted; as an operator would, change then looks whether it has run.
 func (h *largeHost) change(app string, kills int, command ...string) {
 	h.t.Helper()
 	h.muster(command...)
@@ -142,7 +142,8 @@ func (h *largeHost) change(app string, kills int, command ...string) {
 	}
 }
 
-// checkFiles checks that the directories have the described files and no others. It returns when each inode was last changed, by path.
+// checkFiles checks that the directories have the described files and no others. It returns when each inode was last
+// changed, by path.
 func (h *largeHost) checkFiles() map[string]string {
 	h.t.Helper()
 	changed := map[string]string{}
@@ -169,7 +170,8 @@ func (h *largeHost) checkLongHistory() {
 	first := changes.Items[0]
 	last := changes.Items[changes.Count-1]
 	if len(first.Tasks) > 1 || len(last.Tasks) != 10_000 || last.OrderNum != h.seen {
-		h.t.Errorf("change %d is listed with %d tasks, change %d with %d", first.OrderNum, len(first.Tasks), last.OrderNum, len(last.Tasks))
+		h.t.Errorf("change %d is listed with %d tasks, change %d with %d",
+			first.OrderNum, len(first.Tasks), last.OrderNum, len(last.Tasks))
 	}
 }
 

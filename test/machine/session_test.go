@@ -20,8 +20,8 @@ import (
 	"github.com/muster-hq/muster/test/site"
 )
 
-// sessionRig has three nodes and a guest without sshd. The guest reaches only an HTTP proxy, and through it the second node. Clients use
-// the third node.
+// sessionRig has three nodes and a guest without sshd. The guest reaches only an HTTP proxy, and through it the second
+// node. Clients use the third node.
 type sessionRig struct {
 	*rig
 	config string // of the agent
@@ -153,7 +153,8 @@ func TestSessionsOnGuestWithoutSSHD(t *testing.T) {
 		name string
 		run  func()
 	}{
-		{"standard clients", r.useStandardClients}, {"account", r.checkAccount}, {"forwarding", r.forwardPorts}, {"rights", r.checkRights},
+		{"standard clients", r.useStandardClients}, {"account", r.checkAccount},
+		{"forwarding", r.forwardPorts}, {"rights", r.checkRights},
 		{"keys", r.requireKeys}, {"upgrade and election", r.surviveFailures}, {"recording", r.recordReboot},
 	} {
 		t.Run(step.name, func(sub *testing.T) {
@@ -213,7 +214,8 @@ func (r *sessionRig) forwardPorts() {
 	})
 	r.muster("host", "session", "kill", r.newestSession().ID)
 	r.client("ssh -F ssh_config -W "+r.guest.Address+":8080 deploy@HOST", 255, "session-forward")
-	r.client("ssh -F ssh_config -o ExitOnForwardFailure=yes -R 9000:localhost:22 deploy@HOST true", 255, "remote port forwarding failed")
+	r.client("ssh -F ssh_config -o ExitOnForwardFailure=yes -R 9000:localhost:22 deploy@HOST true",
+		255, "remote port forwarding failed")
 	r.sh("nft add rule inet out out tcp dport 8080 meta skuid != 0 reject")
 	r.client("ssh -F ssh_config -W 127.0.0.1:8080 deploy@HOST", 255, "connect failed")
 }
@@ -254,12 +256,15 @@ func (r *sessionRig) checkRights() {
 func (r *sessionRig) requireKeys() {
 	r.client("for key in mine other; do ssh-keygen -qt ed25519 -N '' -f $key; done", 0)
 	r.guest.Put(r.t, filepath.Join(r.dir, "mine.pub"), "/etc/muster-agent/ssh-keys", 0o644)
-	r.configure("allow: [patch, sessions]\nsession-users: [deploy]\nsession-keys: /etc/muster-agent/ssh-keys\nsession-forward: [" + r.guest.Address + "/32]\n")
+	r.configure(
+		"allow: [patch, sessions]\nsession-users: [deploy]\nsession-keys: /etc/muster-agent/ssh-keys\nsession-forward: [" +
+			r.guest.Address + "/32]\n")
 	r.sh("systemctl restart muster-agent; nft flush chain inet out out")
 	r.waitMuster([]string{"ssh", "deploy@" + host, "--", "-i", "mine", "whoami"}, "deploy")
 	r.client("muster ssh deploy@web1 -- -i other -o IdentitiesOnly=yes true", 255, "Permission denied (publickey)")
 	r.client("muster ssh root@web1 -- -i mine true", 255, "session-users")
-	r.client("printf 'GET /passwd HTTP/1.0\r\n\r\n' | ssh -F ssh_config -i mine -W "+r.guest.Address+":8080 deploy@HOST", 0, "deploy:x:")
+	r.client("printf 'GET /passwd HTTP/1.0\r\n\r\n' | ssh -F ssh_config -i mine -W "+r.guest.Address+":8080 deploy@HOST",
+		0, "deploy:x:")
 	r.configure("")
 	r.sh("systemctl restart muster-agent")
 	r.waitMuster([]string{"ssh", "root@" + host, "whoami"}, "root")
@@ -314,7 +319,8 @@ func (r *sessionRig) recordReboot() {
 	r.site.Nodes[2].Kill()
 	r.api = r.site.Nodes[1].API() // it has no copy
 	r.waitMuster([]string{"host", "session", "play", s.ID}, "echo x; reboot -f")
-	out := r.client("export LC_ALL=C.UTF-8; muster host session play --cast "+s.ID+" > s.cast; script -qec 'asciinema play -i 0.01 s.cast' /dev/null", 0, "echo x; reboot -f", "x\r")
+	out := r.client("export LC_ALL=C.UTF-8; muster host session play --cast "+s.ID+
+		" > s.cast; script -qec 'asciinema play -i 0.01 s.cast' /dev/null", 0, "echo x; reboot -f", "x\r")
 	if strings.Contains(out, "typed-in-secret") {
 		r.t.Errorf("the recording has the password:\n%s", out)
 	}

@@ -17,7 +17,8 @@ import (
 	"github.com/muster-hq/muster/test/guest"
 )
 
-// One apply of examples/shop makes HAProxy serve the pages of three hosts. A fourth joins them by its token, and leaves with its label.
+// One apply of examples/shop makes HAProxy serve the pages of three hosts. A fourth joins them by its token, and leaves
+// with its label.
 func TestShopBalancesOverTheHostsOfItsRole(t *testing.T) {
 	r := startNode(t)
 	r.site.Org = "acme"
@@ -47,7 +48,8 @@ func TestShopBalancesOverTheHostsOfItsRole(t *testing.T) {
 	lb.expect("grep -c 'server Prod:web' /etc/haproxy/haproxy.cfg", "3")
 	r.wait("the health checks of HAProxy", func() error { return lb.balances("web1", "web2", "web3") })
 	lb.expect("su ops -c 'sudo -n id -u' 2>/dev/null", "0")
-	if out := r.muster("apply", "-f", "shop", "--wait") + r.muster("diff", "shop", "--detailed-exitcode"); strings.Contains(out, "updated") {
+	if out := r.muster("apply", "-f", "shop", "--wait") +
+		r.muster("diff", "shop", "--detailed-exitcode"); strings.Contains(out, "updated") {
 		t.Errorf("the second apply wrote: %s", out)
 	}
 

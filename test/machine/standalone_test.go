@@ -14,7 +14,8 @@ func TestStandaloneApplyWorksBesideTheAgent(t *testing.T) {
 		"files":[{"name":"unit","path":"/etc/systemd/system/clock.service"},{"name":"conf","path":"/etc/clock","owner":"clock"},{"name":"last","path":"/etc/last"}],
 		"services":[{"name":"clock","enabled":true}],
 		"handlers":[{"on":["zone"],"do":[{"action":"restart","resource":"service://clock"}]}]}`)
-	r.write("/root/app/files/unit", "[Service]\nExecStartPre=/bin/sh -c 'cat /etc/clock >>/run/starts'\nExecStart=/bin/sleep infinity\n[Install]\nWantedBy=multi-user.target\n")
+	r.write("/root/app/files/unit", "[Service]\nExecStartPre=/bin/sh -c 'cat /etc/clock >>/run/starts'\n"+
+		"ExecStart=/bin/sleep infinity\n[Install]\nWantedBy=multi-user.target\n")
 	r.write("/root/app/files/conf", "${zone} ")
 	agent := func(args string, parts ...string) {
 		t.Helper()

@@ -23,7 +23,8 @@ func TestHostIsInSyncOnlyIfItIs(t *testing.T) {
 	r.muster("setting", "set", "pw", "hunter2", "--no-handlers")
 	r.contains(r.muster(show...), "READY", "NOT_APPLIED")
 	behind := r.muster(list...)
-	r.contains(behind, "/etc/nginx/site.conf: not applied: content changed", "-listen 81\n-password ********\n+listen 82\n+password ********\n")
+	r.contains(behind, "/etc/nginx/site.conf: not applied: content changed",
+		"-listen 81\n-password ********\n+listen 82\n+password ********\n")
 	_, command, _ := strings.Cut(behind, "to apply the description: muster ")
 	r.muster(strings.Fields(command)...)
 	r.expect("head -2 /etc/nginx/site.conf", "listen 82\npassword hunter2")
@@ -42,7 +43,8 @@ func TestHostIsInSyncOnlyIfItIs(t *testing.T) {
 	r.waitMuster(show, "READY", "IN_SYNC")
 
 	events := r.muster("log", "events")
-	r.contains(events, "web1 NOT_APPLIED: ", "web1 DRIFTED: "+sentence, "web1 CANNOT_BE_CHECKED: /etc/nginx/site.conf: cannot be checked: a directory")
+	r.contains(events, "web1 NOT_APPLIED: ", "web1 DRIFTED: "+sentence,
+		"web1 CANNOT_BE_CHECKED: /etc/nginx/site.conf: cannot be checked: a directory")
 	if all := behind + drift + events; strings.Contains(all, "hunter") {
 		t.Errorf("a secret is shown:\n%s", all)
 	}

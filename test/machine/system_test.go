@@ -8,7 +8,8 @@ import (
 )
 
 func TestSystemSettingsAreWatchedEditedAndRestored(t *testing.T) {
-	const key = "ssh-ed25519 AAAAC3NzaC1lZDI1NTE5AAAAIAABAgMEBQYHCAkKCwwNDg8QERITFBUWFxgZGhscHR4" // without its last character
+	// Without its last character.
+	const key = "ssh-ed25519 AAAAC3NzaC1lZDI1NTE5AAAAIAABAgMEBQYHCAkKCwwNDg8QERITFBUWFxgZGhscHR4"
 	const app = `{"name":"base","users":[{"name":"app","createHome":true}],
 		"directories":[{"name":"above","path":"/mnt/a"},{"name":"point","path":"/mnt/a/b","owner":"app"}],"resources":[
 		{"collection":"mounts","name":"declared","attributes":{"path":"/mnt/a/b","device":"tmpfs","fstype":"tmpfs"}},

@@ -9,7 +9,8 @@ import (
 )
 
 // gatedScript waits while the file /root/closed exists. It notes its start and its end in /root/runs.
-const gatedScript = "#!/bin/sh -e\necho begun >>/root/runs; while test -e /root/closed; do sleep 0.1; done; echo output; echo ended >>/root/runs\n"
+const gatedScript = "#!/bin/sh -e\necho begun >>/root/runs; while test -e /root/closed; do sleep 0.1; done; " +
+	"echo output; echo ended >>/root/runs\n"
 
 // offerDebs makes packages the only source of the guest.
 func (r *rig) offerDebs(debs ...guest.Deb) {
@@ -20,11 +21,19 @@ func (r *rig) offerDebs(debs ...guest.Deb) {
 
 func TestUpgradeRestartAndBootAreNotDrift(t *testing.T) {
 	r := start(t)
-	r.offerDebs(guest.Deb{Name: "slow", Version: "1", Files: map[string]string{
-		"/usr/bin/gate": gatedScript,
-		"/lib/systemd/system/slow.service": "[Service]\nTimeoutStartSec=1h\nExecStartPre=/usr/bin/gate\nExecStart=/bin/sleep infinity\n" +
-			"[Install]\nWantedBy=multi-user.target\n",
-	}, Scripts: map[string]string{"prerm": "#!/bin/sh\nsystemctl stop slow\n", "postinst": gatedScript + "systemctl daemon-reload; systemctl start slow\n"}})
+	r.offerDebs(guest.Deb{
+		Name:    "slow",
+		Version: "1",
+		Files: map[string]string{
+			"/usr/bin/gate": gatedScript,
+			"/lib/systemd/system/slow.service": "[Service]\nTimeoutStartSec=1h\nExecStartPre=/usr/bin/gate\nExecStart=/bin/sleep infinity\n" +
+				"[Install]\nWantedBy=multi-user.target\n",
+		},
+		Scripts: map[string]string{
+			"prerm":    "#!/bin/sh\nsystemctl stop slow\n",
+			"postinst": gatedScript + "systemctl daemon-reload; systemctl start slow\n",
+		},
+	})
 	r.install(`{"name":"a","packages":[{"name":"slow"}],"services":[{"name":"slow","enabled":true}],"files":[{"name":"f","path":"/srv/f"}]}`)
 	const alerts = "journalctl -o cat -u muster-agent | grep 'a watched resource changed'"
 
@@ -53,7 +62,8 @@ func TestUpgradeRestartAndBootAreNotDrift(t *testing.T) {
 func TestPackageManagerSurvivesStopAndKillOfAgent(t *testing.T) {
 	r := start(t)
 	r.offerDebs(guest.Deb{Name: "slow", Version: "1", Scripts: map[string]string{"postinst": gatedScript}})
-	r.write("/etc/systemd/system/muster-agent.service.d/stop.conf", "[Service]\nTimeoutStopSec=200ms\nKillMode=control-group\n")
+	r.write("/etc/systemd/system/muster-agent.service.d/stop.conf",
+		"[Service]\nTimeoutStopSec=200ms\nKillMode=control-group\n")
 	r.sh("systemctl daemon-reload; touch /root/closed")
 	app := r.create(`{"name":"a","packages":[{"name":"slow"}]}`)
 	result := make(chan error, 1)
@@ -62,7 +72,8 @@ func TestPackageManagerSurvivesStopAndKillOfAgent(t *testing.T) {
 		result <- err
 	}()
 	r.waitSh("test -e /root/runs")
-	r.sh("systemctl restart muster-agent; systemctl kill --kill-who=main -s KILL muster-agent; systemctl stop muster-agent; systemctl start muster-agent")
+	r.sh("systemctl restart muster-agent; systemctl kill --kill-who=main -s KILL muster-agent; " +
+		"systemctl stop muster-agent; systemctl start muster-agent")
 	r.sh("rm /root/closed")
 	r.must(<-result)
 	r.expect(`cat /root/runs; dpkg-query -W -f='${db:Status-Status}' slow`, "begun\nended\ninstalled")
@@ -70,7 +81,8 @@ func TestPackageManagerSurvivesStopAndKillOfAgent(t *testing.T) {
 
 func TestDaemonsOfScriptKeepWritingAfterRestartOfAgent(t *testing.T) {
 	r := start(t)
-	r.write("/root/daemon", "until test -e /root/go; do echo waiting; sleep 0.1; done; seq 100000; seq 100000 >&2; touch /root/$1")
+	r.write("/root/daemon",
+		"until test -e /root/go; do echo waiting; sleep 0.1; done; seq 100000; seq 100000 >&2; touch /root/$1")
 	r.install(`{"name":"a","files":[{"name":"s","path":"/srv/s","mode":"755"}],"handlers":[{"on":["_install"],"do":[{"action":"execute","resource":"file://s"}]}]}`,
 		"s", "#!/bin/sh\nsh -e /root/daemon plain &\nsetsid -f sh -e /root/daemon detached\n")
 	r.sh("systemctl restart muster-agent; touch /root/go")
@@ -81,8 +93,15 @@ func TestDaemonsOfScriptKeepWritingAfterRestartOfAgent(t *testing.T) {
 func TestUninstallRemovesOwnDependentPackagesButNoOthers(t *testing.T) {
 	r := start(t)
 	r.offerDebs(guest.Deb{Name: "lib", Version: "1"}, guest.Deb{Name: "tool", Version: "1", Depends: "lib"},
-		guest.Deb{Name: "other", Version: "1", Depends: "lib"}, guest.Deb{Name: "rival", Version: "1", Control: []string{"Conflicts: tool"}})
-	for name, list := range map[string]string{"a": `{"name":"lib"},{"name":"tool"}`, "b": `{"name":"tool"},{"name":"lib"}`} {
+		guest.Deb{Name: "other", Version: "1", Depends: "lib"}, guest.Deb{
+			Name:    "rival",
+			Version: "1",
+			Control: []string{"Conflicts: tool"},
+		})
+	for name, list := range map[string]string{
+		"a": `{"name":"lib"},{"name":"tool"}`,
+		"b": `{"name":"tool"},{"name":"lib"}`,
+	} {
 		r.install(`{"name":"` + name + `","packages":[` + list + `]}`)
 		r.sh("dpkg -i /srv/repo/other*")
 		out, _ := r.tryMuster("host", "uninstall", host, name, "--dry-run")

@@ -50,7 +50,8 @@ func TestAgentWithFullStateDirectorySaysSo(t *testing.T) {
 		mount -t tmpfs -o size=1m,mode=700 none muster-agent; cp -a saved/. muster-agent
 		cat /dev/zero > muster-agent/filler || true; systemctl start muster-agent`)
 	r.muster("host", "install", host, r.create(`{"name":"a","files":[{"name":"a","path":"/srv/a"}]}`, "a", "text"))
-	r.waitMuster([]string{"change", "list", "--host", host, "-o", "json"}, "the agent cannot work", "no space left on device")
+	r.waitMuster([]string{"change", "list", "--host", host, "-o", "json"},
+		"the agent cannot work", "no space left on device")
 	r.contains(r.muster("host", "show", host, "-o", "json"), "ERROR", "make room in its state directory")
 
 	r.sh("rm /var/lib/muster-agent/filler")

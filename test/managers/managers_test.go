@@ -180,7 +180,8 @@ func uninstalling(m machine) {
 	m.has("demo 2.0")
 	m.sh("! grep -s ours /etc/app.conf*")
 
-	uninstall = m.install(step("packages", "app", `{}`), step("packages", "demo", `{"version":"1.0"}`), step("packages", "lib", `{}`))
+	uninstall = m.install(step("packages", "app", `{}`),
+		step("packages", "demo", `{"version":"1.0"}`), step("packages", "lib", `{}`))
 	m.has("app 1.0 demo 1.0 lib 1.0")
 	uninstall(2)
 	m.has("demo 2.0 lib 1.0")
@@ -250,7 +251,10 @@ func brokenRepository(m machine) {
 
 func packageSuite(m machine) {
 	c := resourcetest.Case{
-		ID: "demo", Want: `{"version":"1.0"}`, Absent: absent, Slow: true,
+		ID:       "demo",
+		Want:     `{"version":"1.0"}`,
+		Absent:   absent,
+		Slow:     true,
 		Invalid:  map[string]string{`{"version":"1.*"}`: "version of a package", `{"ensure":"absent","hold":true}`: "hold"},
 		BadIDs:   map[string]string{"--all": "name of a package", "demo*": "name of a package"},
 		Snapshot: func(t *testing.T) string { return m.with(t).sh("listing | sort; cat /etc/apk/world 2>&1 || true") },
@@ -261,7 +265,11 @@ func packageSuite(m machine) {
 func repositorySuite(m machine) {
 	m.must(m.try(m.repos, "site", absent))
 	resourcetest.Run(m.T, m.repos, resourcetest.Case{
-		ID: "site", Want: location("right", m.url), Other: location("right", "file:///srv/repo"), Absent: absent, Slow: true,
+		ID:       "site",
+		Want:     location("right", m.url),
+		Other:    location("right", "file:///srv/repo"),
+		Absent:   absent,
+		Slow:     true,
 		Invalid:  map[string]string{`{"location":"[arch=amd64 priority=1] http://example.com"}`: "has no option"},
 		BadIDs:   map[string]string{"a\nb": "name of a repository"},
 		Snapshot: func(t *testing.T) string { return m.with(t).sh(sources) },

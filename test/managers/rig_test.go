@@ -1,7 +1,8 @@
 //go:build lab
 
-// Package managers tests packages and repositories against each real package manager. A test runs on a private overlay of this machine's
-// root directory, which it turns into a machine of that manager, so that the tools are called as in production.
+// Package managers tests packages and repositories against each real package manager. A test runs on a private overlay
+// of this machine's root directory, which it turns into a machine of that manager, so that the tools are called as in
+// production.
 package managers
 
 import (
@@ -36,7 +37,8 @@ func runInside(t *testing.T, agent string) {
 		t.Fatal(err)
 	}
 	cmd := exec.CommandContext(t.Context(), "unshare", "--mount", "--net", "--pid", "--kill-child",
-		"sh", "testdata/enter.sh", t.TempDir(), agent, self, "-test.v", "-test.run", t.Name(), "-test.timeout", flag.Lookup("test.timeout").Value.String())
+		"sh", "testdata/enter.sh", t.TempDir(), agent, self, "-test.v", "-test.run", t.Name(), "-test.timeout",
+		flag.Lookup("test.timeout").Value.String())
 	cmd.Env = append(os.Environ(), insideVariable+"=1", "HOME=/root", "TMPDIR=/tmp", "PATH="+sys.SearchPath)
 	out, err := cmd.CombinedOutput()
 	t.Logf("on the overlay:\n%s", out)
@@ -125,7 +127,13 @@ func (m machine) refuses(id, want, text string) {
 
 func step(collection, id, want string) *wire.Step {
 	monitor := true
-	return &wire.Step{Collection: collection, Resource: id, Verb: wire.VerbApply, Want: json.RawMessage(want), Monitor: &monitor}
+	return &wire.Step{
+		Collection: collection,
+		Resource:   id,
+		Verb:       wire.VerbApply,
+		Want:       json.RawMessage(want),
+		Monitor:    &monitor,
+	}
 }
 
 // install applies steps and records them as the agent does. The result releases the first n of them.

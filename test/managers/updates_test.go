@@ -12,7 +12,8 @@ import (
 	"github.com/muster-hq/muster/internal/collection/patch"
 )
 
-// updatesScript installs packages in version 1.0, and offers newer ones. The security fix of exposed is in 1.1, which is not its newest.
+// updatesScript installs packages in version 1.0, and offers newer ones. The security fix of exposed is in 1.1, which
+// is not its newest.
 const updatesScript = `repo=/srv/updates; mkdir $repo
 for name in exposed plain frozen stated greedy bystander; do package $name 1.0; done
 package exposed 1.1; package exposed 1.2; package plain 1.1 needs=helper; package helper 1.0
@@ -44,7 +45,8 @@ func patching(m machine) {
 	var listed []string
 	for _, p := range doc.Packages {
 		if strings.Contains(install, p.Name) {
-			listed = append(listed, strings.TrimSpace(fmt.Sprint(p.Name, " ", strings.TrimSuffix(p.Offered, release), " ", p.Security, " ", p.Held)))
+			listed = append(listed,
+				strings.TrimSpace(fmt.Sprint(p.Name, " ", strings.TrimSuffix(p.Offered, release), " ", p.Security, " ", p.Held)))
 		}
 	}
 	const want = "exposed 1.2 true, frozen 1.1 false hold, greedy 1.1 false kept back, plain 1.1 false, stated 1.1 false pinned"
@@ -61,12 +63,18 @@ func patching(m machine) {
 		return strings.ReplaceAll(patch.Format(done), "-1", ""), err
 	}
 	before := m.sh("listing")
-	for _, c := range [][3]string{{"helper", "1.0", "is not installed"}, {"frozen", "1.1", "is held"}, {"greedy", "1.1", "is held"}, {"exposed", "1.1.5", "no longer offer"}} {
+	for _, c := range [][3]string{
+		{"helper", "1.0", "is not installed"},
+		{"frozen", "1.1", "is held"},
+		{"greedy", "1.1", "is held"},
+		{"exposed", "1.1.5", "no longer offer"},
+	} {
 		_, err := upgrade("plain", "1.1", c[0], c[1])
 		m.fails(err, c[2])
 	}
 	m.prints("listing", before)
-	if got, err := upgrade("exposed", "1.1", "plain", "1.1"); err != nil || got != "exposed 1.0 -> 1.1\nhelper -> 1.0\nplain 1.0 -> 1.1\n" {
+	if got, err := upgrade("exposed", "1.1", "plain", "1.1"); err != nil ||
+		got != "exposed 1.0 -> 1.1\nhelper -> 1.0\nplain 1.0 -> 1.1\n" {
 		m.Fatalf("the upgrade returned %q, %v", got, err)
 	}
 	if got, err := upgrade("exposed", "1.0"); err != nil || got != "exposed 1.1 -> 1.1\n" {

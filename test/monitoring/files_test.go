@@ -44,7 +44,8 @@ func submatches(pattern, text string) (all []string) {
 	return all
 }
 
-// documented returns the sorted metrics of a section of the reference. TestNodeHasTheDocumentedMetrics compares them with the real ones.
+// documented returns the sorted metrics of a section of the reference. TestNodeHasTheDocumentedMetrics compares them
+// with the real ones.
 func documented(t *testing.T, section string) []string {
 	t.Helper()
 	_, text, _ := strings.Cut(read(t, reference), "\n## "+section+"\n")
@@ -132,14 +133,16 @@ func TestEachAlertHasRuleTestAndRunbookAndUsesExistingMetrics(t *testing.T) {
 				if !slices.Contains(fires[r.Alert], true) || !slices.Contains(fires[r.Alert], false) {
 					t.Errorf("%s needs a rule test in which it fires, and one in which it does not", r.Alert)
 				}
-				if link := r.Annotations["runbook_url"]; !strings.HasSuffix(link, "/docs/how-to/runbooks.md#"+strings.ToLower(r.Alert)) {
+				if link := r.Annotations["runbook_url"]; !strings.HasSuffix(link,
+					"/docs/how-to/runbooks.md#"+strings.ToLower(r.Alert)) {
 					t.Errorf("%s links to the runbook %q", r.Alert, link)
 				}
 			}
 		}
 	}
 	slices.Sort(alerts)
-	if books := slices.Sorted(slices.Values(submatches(`(?m)^#+ (Muster\w+)$`, read(t, runbooks)))); !slices.Equal(alerts, books) || len(alerts) == 0 {
+	if books := slices.Sorted(slices.Values(submatches(`(?m)^#+ (Muster\w+)$`, read(t, runbooks)))); !slices.Equal(alerts,
+		books) || len(alerts) == 0 {
 		t.Errorf("the alerts are\n%s\nbut the runbooks\n%s", alerts, books)
 	}
 }

@@ -127,7 +127,11 @@ func families(text string) []string {
 
 func TestNodeHasTheDocumentedMetrics(t *testing.T) {
 	t.Parallel()
-	r := startSite(t, site.Config{Dir: t.TempDir(), Nodes: 1, Args: []string{"--trusted-proxies", "127.0.0.1", "--log-level", "warn"}})
+	r := startSite(t, site.Config{
+		Dir:   t.TempDir(),
+		Nodes: 1,
+		Args:  []string{"--trusted-proxies", "127.0.0.1", "--log-level", "warn"},
+	})
 	r.wait("the documented metrics", func() (bool, error) {
 		got := families(r.scrape(0))
 		want := documented(t, ofNode)
@@ -162,7 +166,8 @@ func checkPorts(t *testing.T, n *site.Node) {
 		{"GET", n.Admin, "/", 404, ""},
 	} {
 		err := poll.Wait(t.Context(), c.address+c.path, limit, func(ctx context.Context) (bool, error) {
-			if status, body := send(ctx, c.method, "http://"+c.address+c.path); status != c.status || !strings.Contains(body, c.text) {
+			if status, body := send(ctx, c.method, "http://"+c.address+c.path); status != c.status ||
+				!strings.Contains(body, c.text) {
 				return false, fmt.Errorf("%d %s", status, body)
 			}
 			return true, nil
@@ -192,7 +197,8 @@ func (r rig) checkSeries() {
 			path = placeholder.ReplaceAllString(route.Pattern, marker+rand.Text())
 		}
 		g.Go(func() error { // from many addresses, since the errors of one are delayed
-			if status, body := send(r.t.Context(), method, r.Nodes[0].API()+path, "X-Forwarded-For", fmt.Sprintf("10.0.%d.%d", i/250, i%250)); status == 0 {
+			if status, body := send(r.t.Context(), method, r.Nodes[0].API()+path, "X-Forwarded-For",
+				fmt.Sprintf("10.0.%d.%d", i/250, i%250)); status == 0 {
 				return fmt.Errorf("%s %s: %s", method, path, body)
 			}
 			return nil
@@ -204,7 +210,8 @@ func (r rig) checkSeries() {
 	text := r.scrape(0)
 	series := len(submatches(`(?m)^([a-z])`, text))
 	r.t.Logf("%d series", series)
-	if series >= 1000 || strings.Contains(text, marker) || !strings.Contains(text, `muster_http_requests_total{class="4xx",group="hosts"}`) {
+	if series >= 1000 || strings.Contains(text, marker) ||
+		!strings.Contains(text, `muster_http_requests_total{class="4xx",group="hosts"}`) {
 		r.t.Errorf("%d series:\n%s", series, text)
 	}
 }

@@ -21,8 +21,8 @@ import (
 	"github.com/muster-hq/muster/test/site"
 )
 
-// Three nodes with RabbitMQ and an agent are scraped by Prometheus with the files of the repository. Each fault must raise its alert,
-// and what the runbook says must end it.
+// Three nodes with RabbitMQ and an agent are scraped by Prometheus with the files of the repository. Each fault must
+// raise its alert, and what the runbook says must end it.
 func TestPrometheusNoticesFaultsAndFillsTheDashboard(t *testing.T) {
 	t.Parallel()
 	needPrometheus(t)
@@ -34,11 +34,14 @@ func TestPrometheusNoticesFaultsAndFillsTheDashboard(t *testing.T) {
 	dir := t.TempDir()
 	disk := mountSmallDisk(t, filepath.Join(dir, "n3", "data"))
 	r := startSite(t, site.Config{
-		Dir: dir, Bus: fmt.Sprintf("amqp://orchestrator@127.0.0.1:%d", ports[0]), BusPasswordFile: rabbittest.PasswordFile(t),
-		Args: []string{"--snapshot-every", "2s", "--snapshot-keep", "2", "--webhook-allow", "127.0.0.1"},
+		Dir:             dir,
+		Bus:             fmt.Sprintf("amqp://orchestrator@127.0.0.1:%d", ports[0]),
+		BusPasswordFile: rabbittest.PasswordFile(t),
+		Args:            []string{"--snapshot-every", "2s", "--snapshot-keep", "2", "--webhook-allow", "127.0.0.1"},
 	})
 	p := r.startPrometheus("prometheus.yml", "alerts.yml",
-		"n1.example.com:8003", r.Nodes[0].Admin, "n2.example.com:8003", r.Nodes[1].Admin, "n3.example.com:8003", r.Nodes[2].Admin)
+		"n1.example.com:8003", r.Nodes[0].Admin, "n2.example.com:8003",
+		r.Nodes[1].Admin, "n3.example.com:8003", r.Nodes[2].Admin)
 	tenant := r.startPrometheusOfOrganization()
 	broker := rabbittest.StartAt(t, rabbittest.Options{Port: ports[0], Auth: "http://" + r.Nodes[0].Admin + "/bus/auth"})
 	p.waitForData("count(muster_changes_finished_total) == 9") // rates need a sample from before the work
@@ -84,11 +87,13 @@ func mountSmallDisk(t *testing.T, dir string) string {
 // startPrometheusOfOrganization scrapes the site's organization with a read-only key.
 func (r rig) startPrometheusOfOrganization() prometheus {
 	var key model.ApplicationKey
-	r.call("applicationkeys.create", r.Params(), map[string]string{"name": "prometheus", "method": model.KeyToken, "group": model.GroupReadonly}, &key)
+	r.call("applicationkeys.create", r.Params(),
+		map[string]string{"name": "prometheus", "method": model.KeyToken, "group": model.GroupReadonly}, &key)
 	file := filepath.Join(r.t.TempDir(), "key")
 	r.must(os.WriteFile(file, []byte(key.Token+"\n"), 0o600))
 	return r.startPrometheus("organization.yml", "organization-alerts.yml",
-		"acme", r.Org, "scheme: https", "scheme: http", "muster.example.com", r.Nodes[0].HTTP, "/etc/prometheus/muster-key", file)
+		"acme", r.Org, "scheme: https", "scheme: http", "muster.example.com",
+		r.Nodes[0].HTTP, "/etc/prometheus/muster-key", file)
 }
 
 // work enrolls an agent, and causes a delivery, a change that succeeds and one that fails.
@@ -96,7 +101,13 @@ func (p prometheus) work(bus string) *site.Agent {
 	receiver := httptest.NewServer(http.HandlerFunc(func(http.ResponseWriter, *http.Request) {}))
 	p.t.Cleanup(receiver.Close)
 	p.call("webhooks.create", p.Params(), map[string]any{
-		"name": "hook", "protocol": "HTTP", "serverName": "127.0.0.1", "port": receiver.Listener.Addr().(*net.TCPAddr).Port, "path": "/", "method": "POST", "events": []string{"host.*"},
+		"name":       "hook",
+		"protocol":   "HTTP",
+		"serverName": "127.0.0.1",
+		"port":       receiver.Listener.Addr().(*net.TCPAddr).Port,
+		"path":       "/",
+		"method":     "POST",
+		"events":     []string{"host.*"},
 	}, nil)
 	token, err := p.EnrollToken(p.t.Context(), 1)
 	p.must(err)
@@ -106,7 +117,11 @@ func (p prometheus) work(bus string) *site.Agent {
 	p.waitForData(`muster_agents{state="online"} == 1`)
 	p.must(os.WriteFile(filepath.Join(root, "file"), nil, 0o600))
 	for _, c := range []struct{ result, path string }{{"succeeded", "/link"}, {"failed", "/file/link"}} {
-		link := map[string]any{"collection": "links", "name": "link", "attributes": map[string]string{"path": c.path, "target": "/srv"}}
+		link := map[string]any{
+			"collection": "links",
+			"name":       "link",
+			"attributes": map[string]string{"path": c.path, "target": "/srv"},
+		}
 		p.call("applications.create", p.Params(), map[string]any{"name": c.result, "resources": []any{link}}, nil)
 		p.must(agent.Pause()) // it counts as connected until it has missed some heartbeats
 		p.call("host.applications.create", p.Params("host", "web1"), map[string]string{"application": c.result}, nil)
@@ -181,10 +196,13 @@ func (r rig) checkWithoutLeader(node int) {
 	n := r.Nodes[node]
 	r.wait("the leader's gauges to be dropped", func() (bool, error) {
 		return !slices.ContainsFunc(families(r.scrape(node)), func(name string) bool {
-			return slices.Contains([]string{"muster_agents", "muster_bus_up", "muster_cluster_failure_tolerance", "muster_change_oldest_due_seconds"}, name)
+			return slices.Contains([]string{
+				"muster_agents", "muster_bus_up", "muster_cluster_failure_tolerance", "muster_change_oldest_due_seconds",
+			}, name)
 		}), nil
 	})
-	if status, body := send(r.t.Context(), "POST", "http://"+n.Admin+"/bus/auth/vhost"); status != http.StatusOK || body != "deny" {
+	if status, body := send(r.t.Context(), "POST", "http://"+n.Admin+"/bus/auth/vhost"); status != http.StatusOK ||
+		body != "deny" {
 		r.t.Errorf("/bus/auth without a leader: %d %s", status, body)
 	}
 	c, err := r.Client(node)

@@ -52,15 +52,16 @@ type prometheus struct {
 	address string
 }
 
-// startPrometheus starts Prometheus with a configuration and its rules from the repository. All intervals are a second, and so is the time
-// before an alert fires. replace has pairs of old and new text for the configuration.
+// startPrometheus starts Prometheus with a configuration and its rules from the repository. All intervals are a second,
+// and so is the time before an alert fires. replace has pairs of old and new text for the configuration.
 func (r rig) startPrometheus(config, rules string, replace ...string) prometheus {
 	r.t.Helper()
 	dir := r.t.TempDir()
 	times := regexp.MustCompile(`(?m)^( +(?:for|scrape_interval|evaluation_interval)): \w+$`)
 	for _, name := range []string{config, rules} {
 		text := times.ReplaceAllString(read(r.t, filepath.Join(rulesDir, name)), "$1: 1s")
-		if err := os.WriteFile(filepath.Join(dir, name), []byte(strings.NewReplacer(replace...).Replace(text)), 0o600); err != nil {
+		if err := os.WriteFile(filepath.Join(dir, name),
+			[]byte(strings.NewReplacer(replace...).Replace(text)), 0o600); err != nil {
 			r.t.Fatal(err)
 		}
 	}
@@ -69,7 +70,8 @@ func (r rig) startPrometheus(config, rules string, replace ...string) prometheus
 		r.t.Fatal(err)
 	}
 	p := prometheus{r, fmt.Sprint("127.0.0.1:", ports[0])}
-	server := site.NewProcess("prometheus", filepath.Join(dir, "log"), "prometheus", "--config.file", filepath.Join(dir, config),
+	server := site.NewProcess("prometheus", filepath.Join(dir, "log"), "prometheus",
+		"--config.file", filepath.Join(dir, config),
 		"--storage.tsdb.path", filepath.Join(dir, "data"), "--web.listen-address", p.address)
 	if err := server.Start(); err != nil {
 		r.t.Fatal(err)
@@ -107,7 +109,8 @@ func (p prometheus) waitForData(query string) {
 	})
 }
 
-// noticed causes a fault, waits for its alert, mends the fault, and waits for the alert to end. labels select the alert further.
+// noticed causes a fault, waits for its alert, mends the fault, and waits for the alert to end. labels select the alert
+// further.
 func (p prometheus) noticed(alert, labels string, cause, mend func()) {
 	p.t.Helper()
 	firing := fmt.Sprintf(`ALERTS{alertname=%q,alertstate="firing",%s}`, alert, labels)

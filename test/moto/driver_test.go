@@ -55,7 +55,12 @@ func TestEC2Driver(t *testing.T) {
 }
 
 func (r rig) complete(c drivers.Call, more values) drivers.Call {
-	all := values{"ec2.accessKey": r.Keys.AccessKeyID, "ec2.secretKey": r.Keys.SecretAccessKey, "ec2.region": moto.Region, "ec2.endpoint": r.URL}
+	all := values{
+		"ec2.accessKey": r.Keys.AccessKeyID,
+		"ec2.secretKey": r.Keys.SecretAccessKey,
+		"ec2.region":    moto.Region,
+		"ec2.endpoint":  r.URL,
+	}
 	maps.Copy(all, more)
 	r.must(json.Unmarshal(model.ToJSON(all), &c.Settings))
 	c.Reach.Networks = []netip.Prefix{netip.MustParsePrefix("127.0.0.1/32")}
@@ -68,7 +73,8 @@ func (r rig) call(more values) drivers.Call {
 
 func spec(image, userData string) drivers.Spec {
 	return drivers.Spec{
-		Host: "web1", Distribution: &drivers.Distribution{Settings: map[string]json.RawMessage{"image": model.ToJSON(image)}},
+		Host:         "web1",
+		Distribution: &drivers.Distribution{Settings: map[string]json.RawMessage{"image": model.ToJSON(image)}},
 		Render: func(context.Context, drivers.FileOf, string, map[string]any) ([]byte, error) {
 			return []byte(userData), nil
 		},
@@ -126,13 +132,23 @@ func (r rig) wrongSettings() {
 		image, userData string
 		want            string
 	}{
-		{values{"ec2.zone": "eu-west-1x", "ec2.instanceType": "huge", "ec2.keyPair": "mine", "ec2.securityGroups": "default, web", "ec2.spot": "yes"},
-			"ami-00000000", strings.Repeat("x", 17000), "ec2.instanceType ec2.keyPair ec2.securityGroups ec2.spot ec2.zone image user-data"},
+		{values{
+			"ec2.zone":           "eu-west-1x",
+			"ec2.instanceType":   "huge",
+			"ec2.keyPair":        "mine",
+			"ec2.securityGroups": "default, web",
+			"ec2.spot":           "yes",
+		},
+			"ami-00000000", strings.Repeat("x", 17000),
+			"ec2.instanceType ec2.keyPair ec2.securityGroups ec2.spot ec2.zone image user-data"},
 		{values{"ec2.subnet": "subnet-00000000", "vm_capacity": 1024}, moto.Image, "", "ec2.subnet vm_capacity"},
 		{values{"ec2.instanceType": "t4g.micro"}, moto.Image, "", "ec2.instanceType"},
 		{values{"ec2.securityGroups": "*"}, "debian.qcow2", "", "ec2.securityGroups image"},
 		{values{"ec2.secretKey": "wrong"}, moto.Image, "", "ec2.accessKey"},
-		{values{"ec2.accessKey": reader.AccessKeyID, "ec2.secretKey": reader.SecretAccessKey}, moto.Image, "", "ec2.accessKey"},
+		{values{
+			"ec2.accessKey": reader.AccessKeyID,
+			"ec2.secretKey": reader.SecretAccessKey,
+		}, moto.Image, "", "ec2.accessKey"},
 		{values{"ec2.endpoint": "http://169.254.169.254"}, moto.Image, "", "ec2.endpoint"},
 	} {
 		_, findings := r.Check(r.t.Context(), r.call(c.settings), spec(c.image, c.userData))
@@ -155,12 +171,20 @@ func (r rig) wrongSettings() {
 
 func (r rig) settingsShapeTheInstance() {
 	vpc := moto.Texts(r.Call("CreateVpc", "CidrBlock", "10.7.0.0/16"), "vpcId")[0]
-	subnet := moto.Texts(r.Call("CreateSubnet", "VpcId", vpc, "CidrBlock", "10.7.1.0/24", "AvailabilityZone", "eu-west-1b"), "subnetId")[0]
-	group := moto.Texts(r.Call("CreateSecurityGroup", "VpcId", vpc, "GroupName", "db", "GroupDescription", "db"), "groupId")[0]
+	subnet := moto.Texts(r.Call("CreateSubnet", "VpcId", vpc, "CidrBlock", "10.7.1.0/24",
+		"AvailabilityZone", "eu-west-1b"), "subnetId")[0]
+	group := moto.Texts(r.Call("CreateSecurityGroup", "VpcId", vpc, "GroupName", "db", "GroupDescription", "db"),
+		"groupId")[0]
 	r.Call("CreateKeyPair", "KeyName", "ops", "KeyType", "ed25519")
 	c, id := r.launch(moto.Image, values{
-		"ec2.region": "", "ec2.zone": "eu-west-1b", "ec2.subnet": subnet, "ec2.securityGroups": []string{group, "default"},
-		"ec2.instanceType": "m5.large", "ec2.keyPair": "ops", "ec2.spot": true, "vm_capacity": "20000",
+		"ec2.region":         "",
+		"ec2.zone":           "eu-west-1b",
+		"ec2.subnet":         subnet,
+		"ec2.securityGroups": []string{group, "default"},
+		"ec2.instanceType":   "m5.large",
+		"ec2.keyPair":        "ops",
+		"ec2.spot":           true,
+		"vm_capacity":        "20000",
 	})
 	doc := r.Call("DescribeInstances", "InstanceId.1", id)
 	volume := moto.Texts(doc, "volumeId")[0]
@@ -217,7 +241,8 @@ func (r rig) otherOwners() {
 	other.Owner.Organization = "neighbor"
 	r.fails(r.Destroy(ctx, other), true, "tags")
 	r.fails(r.Power(ctx, other, drivers.Off), true, "tags")
-	r.fails(r.Delete(ctx, other, drivers.Found{Kind: drivers.KindMachine, Key: c.Key, Owner: c.Owner}), true, "not created by this organization")
+	r.fails(r.Delete(ctx, other, drivers.Found{Kind: drivers.KindMachine, Key: c.Key, Owner: c.Owner}),
+		true, "not created by this organization")
 	elsewhere := r.call(nil)
 	elsewhere.Handle = moto.Region + "/111111111111/i-00000000000000000"
 	r.fails(r.Destroy(ctx, elsewhere), true, "account 111111111111")
@@ -248,14 +273,16 @@ func (r rig) imageLife() {
 	if err != nil || len(images) > 0 || !strings.Contains(fmt.Sprint(findings), "has no image") {
 		r.t.Errorf("another organization has the images %v (%v), and the findings %v", images, err, findings)
 	}
-	r.fails(r.Delete(ctx, other, drivers.Found{Kind: drivers.KindImage, ID: found.ID, Owner: other.Owner}), true, "not created by this organization")
+	r.fails(r.Delete(ctx, other, drivers.Found{Kind: drivers.KindImage, ID: found.ID, Owner: other.Owner}),
+		true, "not created by this organization")
 
 	clone, _ := r.launch(found.ID, nil)
 	r.fails(r.Delete(ctx, c, found), true, "is in use")
 	r.must(r.Destroy(ctx, clone))
 	r.must(r.Delete(ctx, c, found))
 	r.must(r.Delete(ctx, c, found))
-	if left := r.Call("DescribeImages") + r.Call("DescribeSnapshots"); strings.Contains(left, found.ID) || strings.Contains(left, snapshot) {
+	if left := r.Call("DescribeImages") + r.Call("DescribeSnapshots"); strings.Contains(left, found.ID) ||
+		strings.Contains(left, snapshot) {
 		r.t.Errorf("the image or its snapshot is left:\n%s", left)
 	}
 }

@@ -1,5 +1,6 @@
-// Package moto runs moto, an independent implementation of the API of EC2, for tests. It checks signatures, and the policy that the
-// documentation prints. A proxy adds what AWS has and moto lacks, client tokens and late visibility, and breaks connections.
+// Package moto runs moto, an independent implementation of the API of EC2, for tests. It checks signatures, and the
+// policy that the documentation prints. A proxy adds what AWS has and moto lacks, client tokens and late visibility,
+// and breaks connections.
 package moto
 
 import (
@@ -82,13 +83,20 @@ func New(t testing.TB, repository string, listener net.Listener) *Cloud {
 	t.Helper()
 	bin := testenv.Conda(t, "moto")
 	dir := t.TempDir()
-	c := &Cloud{t: t, launches: map[string]launch{}, seen: map[string]bool{}, admin: aws.Credentials{AccessKeyID: "none", SecretAccessKey: "none"}}
+	c := &Cloud{
+		t:        t,
+		launches: map[string]launch{},
+		seen:     map[string]bool{},
+		admin:    aws.Credentials{AccessKeyID: "none", SecretAccessKey: "none"},
+	}
 	ports, err := freeport.Take("127.0.0.1", 1)
 	c.must(err)
 	c.must(os.WriteFile(dir+"/images.json", []byte(images), 0o600))
 	c.moto = &url.URL{Scheme: "http", Host: fmt.Sprint("127.0.0.1:", ports[0])}
-	server := site.NewProcess("moto", dir+"/log", "env", "MOTO_AMIS_PATH="+dir+"/images.json", "MOTO_ENABLE_AMI_VALIDATION=1",
-		"MOTO_ENABLE_KEYPAIR_VALIDATION=1", "MOTO_EC2_ENABLE_INSTANCE_TYPE_VALIDATION=1", bin+"/moto_server", "-p", c.moto.Port())
+	server := site.NewProcess("moto", dir+"/log", "env",
+		"MOTO_AMIS_PATH="+dir+"/images.json", "MOTO_ENABLE_AMI_VALIDATION=1",
+		"MOTO_ENABLE_KEYPAIR_VALIDATION=1", "MOTO_EC2_ENABLE_INSTANCE_TYPE_VALIDATION=1",
+		bin+"/moto_server", "-p", c.moto.Port())
 	c.must(server.Start())
 	t.Cleanup(server.Kill)
 	c.must(poll.Wait(t.Context(), "moto", 5*time.Minute, func(context.Context) (bool, error) {
@@ -96,8 +104,11 @@ func New(t testing.TB, repository string, listener net.Listener) *Cloud {
 		return true, err
 	}))
 	all := pages.Written(t, repository)
-	c.Keys = c.addUser("muster", all[slices.IndexFunc(all, func(b pages.Block) bool { return strings.Contains(b.Text, "ec2:RunInstances") })].Text)
-	c.admin = c.addUser("admin", `{"Version": "2012-10-17", "Statement": [{"Effect": "Allow", "Action": "*", "Resource": "*"}]}`)
+	c.Keys = c.addUser("muster", all[slices.IndexFunc(all, func(b pages.Block) bool {
+		return strings.Contains(b.Text, "ec2:RunInstances")
+	})].Text)
+	c.admin = c.addUser("admin",
+		`{"Version": "2012-10-17", "Statement": [{"Effect": "Allow", "Action": "*", "Resource": "*"}]}`)
 	c.Call("DescribeVpcs") // the first call takes seconds
 	resp, err := http.Post(c.moto.String()+"/moto-api/reset-auth", "text/plain", strings.NewReader("0"))
 	c.must(err)
@@ -150,7 +161,10 @@ func (c *Cloud) Call(action string, pairs ...string) string {
 }
 
 func (c *Cloud) send(service, action string, pairs ...string) (string, error) {
-	form := url.Values{"Action": {action}, "Version": {map[string]string{"ec2": "2016-11-15", "iam": "2010-05-08"}[service]}}
+	form := url.Values{
+		"Action":  {action},
+		"Version": {map[string]string{"ec2": "2016-11-15", "iam": "2010-05-08"}[service]},
+	}
 	for ; len(pairs) > 1; pairs = pairs[2:] {
 		form.Set(pairs[0], pairs[1])
 	}
@@ -159,7 +173,8 @@ func (c *Cloud) send(service, action string, pairs ...string) (string, error) {
 		return "", err
 	}
 	req.Header.Set("Content-Type", "application/x-www-form-urlencoded")
-	if err := v4.NewSigner().SignHTTP(context.Background(), c.admin, req, fmt.Sprintf("%x", sha256.Sum256([]byte(form.Encode()))), service, Region, time.Now()); err != nil {
+	if err := v4.NewSigner().SignHTTP(context.Background(), c.admin, req,
+		fmt.Sprintf("%x", sha256.Sum256([]byte(form.Encode()))), service, Region, time.Now()); err != nil {
 		return "", err
 	}
 	resp, err := http.DefaultClient.Do(req)
@@ -187,7 +202,8 @@ func Texts(document, element string) (all []string) {
 // Instances returns the ids of the instances in a state, in the order of their creation.
 func (c *Cloud) Instances(state string) []string {
 	c.t.Helper()
-	return Texts(c.Call("DescribeInstances", "Filter.1.Name", "instance-state-name", "Filter.1.Value.1", state), "instanceId")
+	return Texts(c.Call("DescribeInstances", "Filter.1.Name", "instance-state-name", "Filter.1.Value.1", state),
+		"instanceId")
 }
 
 // Break makes the proxy close the connection when breaks returns true. It is asked before and after each request.
@@ -226,7 +242,8 @@ func (c *Cloud) ServeHTTP(w http.ResponseWriter, req *http.Request) {
 	case repeated && first.request == string(body):
 		response = first.response
 	case repeated:
-		http.Error(response, "<Response><Errors><Error><Code>IdempotentParameterMismatch</Code></Error></Errors></Response>", http.StatusBadRequest)
+		http.Error(response, "<Response><Errors><Error><Code>IdempotentParameterMismatch</Code></Error></Errors></Response>",
+			http.StatusBadRequest)
 	case c.hidden && r.Action == "DescribeInstances":
 		response.Body.WriteString("<DescribeInstancesResponse><reservationSet/></DescribeInstancesResponse>")
 	default:

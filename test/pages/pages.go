@@ -24,8 +24,8 @@ type Block struct {
 // String returns the place of the block.
 func (b Block) String() string { return fmt.Sprintf("%s:%d", b.Page, b.Line) }
 
-// Written returns the blocks of README.md, examples and docs, without generated pages. It fails the test for a code block without a
-// fence or kind. root is the path of the repository.
+// Written returns the blocks of README.md, examples and docs, without generated pages. It fails the test for a code
+// block without a fence or kind. root is the path of the repository.
 func Written(t testing.TB, root string) []Block {
 	t.Helper()
 	var files []string
@@ -37,7 +37,8 @@ func Written(t testing.TB, root string) []Block {
 		files = append(files, found...)
 	}
 	files = slices.DeleteFunc(files, func(file string) bool {
-		return file == filepath.Join(root, "docs/reference/api.md") || file == filepath.Join(root, "docs/reference/collections.md")
+		return file == filepath.Join(root, "docs/reference/api.md") ||
+			file == filepath.Join(root, "docs/reference/collections.md")
 	})
 	if len(files) < 10 {
 		t.Fatalf("only %d pages in docs", len(files))
@@ -64,7 +65,8 @@ func Written(t testing.TB, root string) []Block {
 	return all
 }
 
-// File returns the first block that shows a whole file, such as /etc/muster/server.yaml, and not a part that is "in" it.
+// File returns the first block that shows a whole file, such as /etc/muster/server.yaml, and not a part that is "in"
+// it.
 func File(t testing.TB, root, path string) Block {
 	t.Helper()
 	for _, b := range Written(t, root) {

@@ -67,20 +67,28 @@ func (r *rig) throughStreams(uri string, opened func(*framed.Conn)) *drivers.Age
 	hostID := node.Enroll("a", "hv1")
 	agent, _ := state.Find[model.Agent](node.Local(), model.AgentOfHost(hostID))
 	streams := stream.New(r.t.Context(), stream.Config{
-		Node: node, Limits: limits.Default(), Endpoints: func() ([]string, string, error) { return []string{ln.Addr().String()}, id.Fingerprint(), nil },
+		Node:      node,
+		Limits:    limits.Default(),
+		Endpoints: func() ([]string, string, error) { return []string{ln.Addr().String()}, id.Fingerprint(), nil },
 		Ask: func(ctx context.Context, _ string, q wire.Question) (wire.Answer, error) {
-			return wire.Answer{}, handler.Serve(context.WithoutCancel(ctx), agentstream.Call{Request: *q.Stream, Proxy: bus.ProxyNone})
+			return wire.Answer{}, handler.Serve(context.WithoutCancel(ctx),
+				agentstream.Call{Request: *q.Stream, Proxy: bus.ProxyNone})
 		},
 	})
-	go hub.New(hub.Config{Stream: streams.Accept}).Serve(r.t.Context(), ln, &tls.Config{Certificates: []tls.Certificate{*id.Certificate()}})
-	return &drivers.Agent{Host: "hv1", URI: uri, Dial: func(ctx context.Context, vncPort int) (net.Conn, error) {
-		conn, err := streams.Open(ctx, agent, wire.StreamRequest{Params: model.ToJSON(wire.LibvirtParams{VNCPort: vncPort})})
-		if err != nil {
-			return nil, err
-		}
-		opened(conn)
-		return conn, nil
-	}}
+	go hub.New(hub.Config{Stream: streams.Accept}).Serve(r.t.Context(), ln,
+		&tls.Config{Certificates: []tls.Certificate{*id.Certificate()}})
+	return &drivers.Agent{
+		Host: "hv1",
+		URI:  uri,
+		Dial: func(ctx context.Context, vncPort int) (net.Conn, error) {
+			conn, err := streams.Open(ctx, agent, wire.StreamRequest{Params: model.ToJSON(wire.LibvirtParams{VNCPort: vncPort})})
+			if err != nil {
+				return nil, err
+			}
+			opened(conn)
+			return conn, nil
+		},
+	}
 }
 
 // The driver's own test cuts after every message. This one takes a sample, unless MUSTER_TEST_PROVISION is long.
@@ -102,7 +110,8 @@ func TestAgentDriverKeepsTheContractWhenStreamsAreCut(t *testing.T) {
 	}), last.Store)
 	r.distribution["image"] = "base"
 	drivertest.Run(t, drivertest.Subject{
-		Driver: libvirt.AgentDriver{Driver: r.driver}, Spec: r.spec,
+		Driver: libvirt.AgentDriver{Driver: r.driver},
+		Spec:   r.spec,
 		Call: func(c drivers.Call) drivers.Call {
 			c.Settings = encode(r.settings)
 			c.Agent = agent
@@ -113,7 +122,8 @@ func TestAgentDriverKeepsTheContractWhenStreamsAreCut(t *testing.T) {
 			return func() bool { return left.Swap(0) <= 0 }
 		},
 	})
-	if left := r.virsh("list --all; vol-list default-pool"); strings.Contains(left, "running") || strings.Contains(left, ".is-") {
+	if left := r.virsh("list --all; vol-list default-pool"); strings.Contains(left, "running") ||
+		strings.Contains(left, ".is-") {
 		t.Errorf("left:\n%s", left)
 	}
 	t.Logf("%d cuts", cuts.Load())
@@ -124,8 +134,8 @@ const (
 	firewalled = "10.77.0.2" // the hypervisor
 )
 
-// withNodesOutside starts nodes in a network of their own. The hypervisor's firewall admits no connection from there, and the
-// nodes allow no platform of their own machine.
+// withNodesOutside starts nodes in a network of their own. The hypervisor's firewall admits no connection from there,
+// and the nodes allow no platform of their own machine.
 func (r *rig) withNodesOutside(nodes int) (s *siteRig, inNetwork string) {
 	n := guest.NewNetwork(r.t)
 	s = &siteRig{rig: r, bin: testenv.Programs(r.t), dir: r.t.TempDir()}
@@ -141,7 +151,13 @@ func (r *rig) withNodesOutside(nodes int) (s *siteRig, inNetwork string) {
 		conn.Close()
 		r.t.Fatal("the firewall admits a connection")
 	}
-	s.start(site.Config{Nodes: nodes, Host: outside, Prefix: strings.Fields(inNetwork), Dial: r.Dial, Args: []string{"--platform-allow", outside}})
+	s.start(site.Config{
+		Nodes:  nodes,
+		Host:   outside,
+		Prefix: strings.Fields(inNetwork),
+		Dial:   r.Dial,
+		Args:   []string{"--platform-allow", outside},
+	})
 	return s, inNetwork
 }
 
@@ -171,7 +187,12 @@ func (s *siteRig) startAgent(uri string, buses ...string) *site.Agent {
 	s.must(err)
 	s.must(os.WriteFile(s.dir+"/agent.yaml", []byte("hypervisor: "+uri+"\n"), 0o600))
 	a, err := s.site.StartAgent(site.AgentConfig{
-		Host: "hv1", TokenFile: token, Root: s.dir + "/root", Buses: buses, Prefix: s.Prefix(), Args: []string{"--config", s.dir + "/agent.yaml"},
+		Host:      "hv1",
+		TokenFile: token,
+		Root:      s.dir + "/root",
+		Buses:     buses,
+		Prefix:    s.Prefix(),
+		Args:      []string{"--config", s.dir + "/agent.yaml"},
 	})
 	s.must(err)
 	s.until("muster platform show hv1 -o json", "SynapseAgentDriver", "Dev/hv1", "libvirt.domain.fmt")
@@ -194,7 +215,8 @@ func TestHypervisorBehindAFirewallAppearsAndRunsContainers(t *testing.T) {
 	s.must(err)
 	agent := s.startAgent("lxc:///system", s.site.Nodes[1-leader].BusURL()) // so the leader's streams are forwarded
 	s.sh(`muster distribution create debian --setting image=debian.img; muster host create web1 --platform hv1 --distribution debian`)
-	t.Log(s.sh("muster machine provision web1 --wait", "check")) // the agent may enroll before the later steps are recorded
+	// The agent may enroll before the later steps are recorded.
+	t.Log(s.sh("muster machine provision web1 --wait", "check"))
 	s.until("muster host show web1 -o wide; muster machine show web1 -o json", "READY", "ip.eth0", "192.168.122.")
 	s.until("muster machine console web1", "systemd")
 	s.sh("muster platform machines hv1", "Dev/web1")
@@ -209,7 +231,8 @@ func TestHypervisorBehindAFirewallAppearsAndRunsContainers(t *testing.T) {
 	s.virsh("resume web1")
 	s.until("muster machine show web1", "RUNNING")
 	for _, step := range []struct{ action, instance, domain string }{
-		{"pause", "PAUSED", "paused"}, {"resume", "RUNNING", "running"}, {"stop", "STOPPED", "shut off"}, {"start", "RUNNING", "running"}, {"off", "STOPPED", "shut off"},
+		{"pause", "PAUSED", "paused"}, {"resume", "RUNNING", "running"}, {"stop", "STOPPED", "shut off"},
+		{"start", "RUNNING", "running"}, {"off", "STOPPED", "shut off"},
 	} {
 		s.sh("muster machine "+step.action+" web1 --wait; muster machine show web1", step.instance)
 		s.must(lacks(s.virsh("domstate web1"), step.domain))
@@ -235,7 +258,13 @@ func (s *siteRig) checkPublishedClient() {
 	s.sh(hosts("provision"))
 	s.until("muster host show web1 -o wide", "READY")
 	s.sh(hosts("show")+"; "+hosts("instance properties"), "READY", "ip.eth0")
-	for _, step := range [][2]string{{"pause", "PAUSED"}, {"resume", "RUNNING"}, {"shutdown", "STOPPED"}, {"start", "RUNNING"}, {"poweroff", "STOPPED"}} {
+	for _, step := range [][2]string{
+		{"pause", "PAUSED"},
+		{"resume", "RUNNING"},
+		{"shutdown", "STOPPED"},
+		{"start", "RUNNING"},
+		{"poweroff", "STOPPED"},
+	} {
 		s.until("muster machine operation list -o json", "[]")
 		s.sh(hosts("instance " + step[0]))
 		s.until(hosts("instance show"), "State: "+step[1])
@@ -247,7 +276,8 @@ func (s *siteRig) checkPublishedClient() {
 // checkRightsOnHypervisor checks what a member of the group users may do before and after they administer the host.
 func (s *siteRig) checkRightsOnHypervisor() {
 	const asEve = "export MUSTER_USER=eve MUSTER_PASSWORD_FILE=eve.pw; "
-	s.sh("echo a-long-password >eve.pw; muster user create eve --new-password-file eve.pw; env -u MUSTER_ENVIRONMENT muster group add users eve")
+	s.sh("echo a-long-password >eve.pw; muster user create eve --new-password-file eve.pw; " +
+		"env -u MUSTER_ENVIRONMENT muster group add users eve")
 	_, _ = s.try(asEve + "muster account accept acme")
 	writes := []string{
 		"muster platform create mine --driver agent --setting agent.host=Dev/hv1",
@@ -257,18 +287,21 @@ func (s *siteRig) checkRightsOnHypervisor() {
 	for _, write := range append(writes[:2:2], strings.Replace(writes[2], "mine", "hv1", 1)) {
 		s.refused(asEve+write, "only an administrator of the host")
 	}
-	s.sh("muster group add admin eve --host hv1; "+asEve+strings.Join(writes, "; ")+"; muster platform machines copy", "Dev/web1")
+	s.sh("muster group add admin eve --host hv1; "+asEve+strings.Join(writes, "; ")+"; muster platform machines copy",
+		"Dev/web1")
 	s.sh("muster organization export acme --file acme.muster; muster organization import acme.muster --name copied")
 	s.refused("muster platform machines hv1 -O copied", "after an import")
 }
 
-// checkOrderDuringSlowCopy copies an image to the hypervisor at 4 Mbit/s, and changes a file there meanwhile. The best of some
-// attempts counts, since the test shares its machine; an order behind the copy would always be late.
+// checkOrderDuringSlowCopy copies an image to the hypervisor at 4 Mbit/s, and changes a file there meanwhile. The best
+// of some attempts counts, since the test shares its machine; an order behind the copy would always be late.
 func (s *siteRig) checkOrderDuringSlowCopy(inNetwork string, agent *site.Agent) {
 	image := make([]byte, 64<<20)
 	rand.Read(image)
 	s.must(os.WriteFile(s.dir+"/large.img", image, 0o600))
-	listener, err := guest.InNamespace("/run/netns/"+strings.Fields(inNetwork)[3], func() (net.Listener, error) { return net.Listen("tcp4", outside+":0") })
+	listener, err := guest.InNamespace("/run/netns/"+strings.Fields(inNetwork)[3], func() (net.Listener, error) {
+		return net.Listen("tcp4", outside+":0")
+	})
 	s.must(err)
 	defer listener.Close()
 	go http.Serve(listener, http.FileServer(http.Dir(s.dir)))
@@ -276,7 +309,8 @@ func (s *siteRig) checkOrderDuringSlowCopy(inNetwork string, agent *site.Agent) 
 		printf '${n}' >n; muster file upload n n --application n; muster setting set n first --host hv1; muster host install hv1 n --wait`)
 	idle := s.fastestOrder(agent, limit)
 	s.sh(inNetwork + `tc qdisc add dev branch root tbf rate 4mbit burst 4k latency 50ms
-		muster distribution create large --setting image=http://` + listener.Addr().String() + `/large.img --setting image.checksum=` + s.checksum(s.dir+"/large.img") + `
+		muster distribution create large --setting image=http://` + listener.Addr().String() +
+		`/large.img --setting image.checksum=` + s.checksum(s.dir+"/large.img") + `
 		muster host create web2 --platform hv1 --distribution large; muster machine provision web2`)
 	sent := func() (n int) {
 		_, stats, _ := strings.Cut(s.sh(inNetwork+"tc -s qdisc show dev branch"), "Sent")
@@ -294,7 +328,8 @@ func (s *siteRig) checkOrderDuringSlowCopy(inNetwork string, agent *site.Agent) 
 	}
 }
 
-// fastestOrder returns the shortest time from a write to its effect on the machine: of 5 attempts, or up to 50 until one is within want.
+// fastestOrder returns the shortest time from a write to its effect on the machine: of 5 attempts, or up to 50 until
+// one is within want.
 func (s *siteRig) fastestOrder(agent *site.Agent, want time.Duration) time.Duration {
 	c, err := s.site.Client(0)
 	s.must(err)
@@ -302,7 +337,8 @@ func (s *siteRig) fastestOrder(agent *site.Agent, want time.Duration) time.Durat
 	for len(took) < 5 || (len(took) < 50 && slices.Min(took) > want) {
 		value := rand.Text()
 		asked := time.Now()
-		_, err := c.UpdateHostSetting(s.t.Context(), "acme", "Dev", "hv1", "n", model.Setting{Key: "n", Value: model.ToJSON(value)})
+		_, err := c.UpdateHostSetting(s.t.Context(), "acme", "Dev", "hv1", "n",
+			model.Setting{Key: "n", Value: model.ToJSON(value)})
 		s.must(err)
 		s.wait(func() error { return lacks(s.read(agent.Root+"/n"), value) })
 		took = append(took, time.Since(asked))
@@ -318,11 +354,20 @@ func TestStreamsWorkWithRabbitMQOnceAgentsReachANode(t *testing.T) {
 	s.must(err)
 	s.must(os.WriteFile(s.dir+"/flags", nil, 0o600))
 	s.start(site.Config{
-		Nodes: 1, Host: hypervisor.Address, Dial: r.Dial, Prefix: append(r.Prefix(), "sh", "-c", `exec "$@" $(cat "$0")`, s.dir+"/flags"),
-		Bus: fmt.Sprintf("amqp://orchestrator@%s:%d", hypervisor.Address, ports[0]), BusPasswordFile: rabbittest.PasswordFile(t),
+		Nodes:           1,
+		Host:            hypervisor.Address,
+		Dial:            r.Dial,
+		Prefix:          append(r.Prefix(), "sh", "-c", `exec "$@" $(cat "$0")`, s.dir+"/flags"),
+		Bus:             fmt.Sprintf("amqp://orchestrator@%s:%d", hypervisor.Address, ports[0]),
+		BusPasswordFile: rabbittest.PasswordFile(t),
 	})
 	node := s.site.Nodes[0]
-	broker := rabbittest.StartAt(t, rabbittest.Options{Host: hypervisor.Address, Port: ports[0], Prefix: r.Prefix(), Auth: "http://" + node.Admin + "/bus/auth"})
+	broker := rabbittest.StartAt(t, rabbittest.Options{
+		Host:   hypervisor.Address,
+		Port:   ports[0],
+		Prefix: r.Prefix(),
+		Auth:   "http://" + node.Admin + "/bus/auth",
+	})
 	s.startAgent("qemu:///system", broker.AgentURL)
 	s.refused("muster platform machines hv1", "--public-stream-url")
 	restartWith := func(address string) {
@@ -348,11 +393,13 @@ func TestStreamsWorkWithRabbitMQOnceAgentsReachANode(t *testing.T) {
 
 // greetingOfVNC returns the first line that a browser gets from the screen of web1.
 func (s *siteRig) greetingOfVNC() string {
-	request, err := http.NewRequest(http.MethodGet, s.site.Nodes[0].API()+"/organizations/acme/environments/Dev/hosts/web1/machine/vnc/ws", nil)
+	request, err := http.NewRequest(http.MethodGet,
+		s.site.Nodes[0].API()+"/organizations/acme/environments/Dev/hosts/web1/machine/vnc/ws", nil)
 	s.must(err)
 	request.SetBasicAuth("admin", strings.TrimSpace(s.read(s.site.AdminPasswordFile())))
 	socket, _, err := websocket.Dial(s.t.Context(), request.URL.String(), &websocket.DialOptions{
-		HTTPHeader: request.Header, HTTPClient: &http.Client{Transport: &http.Transport{DialContext: s.Dial}},
+		HTTPHeader: request.Header,
+		HTTPClient: &http.Client{Transport: &http.Transport{DialContext: s.Dial}},
 	})
 	s.must(err)
 	defer socket.CloseNow()

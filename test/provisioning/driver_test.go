@@ -23,7 +23,8 @@ func TestDriverKeepsTheContractWithACutAfterEveryMessage(t *testing.T) {
 	r.settings["libvirt.connectUrl"] = r.proxy(func(_, _ packet) bool { return left.Add(-1) != 0 })
 	r.distribution["image"] = "base"
 	drivertest.Run(t, drivertest.Subject{
-		Driver: r.driver, Spec: r.spec,
+		Driver: r.driver,
+		Spec:   r.spec,
 		Call: func(c drivers.Call) drivers.Call {
 			c.Settings = encode(r.settings)
 			c.Reach.Local = true
@@ -34,7 +35,8 @@ func TestDriverKeepsTheContractWithACutAfterEveryMessage(t *testing.T) {
 			return func() bool { return left.Swap(0) <= 0 }
 		},
 	})
-	if left := r.virsh("list --all; vol-list default-pool"); strings.Contains(left, "running") || strings.Contains(left, ".is-") {
+	if left := r.virsh("list --all; vol-list default-pool"); strings.Contains(left, "running") ||
+		strings.Contains(left, ".is-") {
 		t.Errorf("left:\n%s", left)
 	}
 }
@@ -49,7 +51,8 @@ func TestLateCreateLeavesNothingAfterDestroy(t *testing.T) {
 	late := r.newCall()
 	late.Key = direct.Key
 	r.final(r.tryCreate(&late, "web1"), "was destroyed")
-	if left := r.virsh("list --all --name; vol-list default-pool"); strings.Contains(left, "web1") || strings.Count(left, "/muster-") != 1 {
+	if left := r.virsh("list --all --name; vol-list default-pool"); strings.Contains(left, "web1") ||
+		strings.Count(left, "/muster-") != 1 {
 		t.Errorf("want only the marker, got:\n%s", left)
 	}
 }
@@ -61,7 +64,8 @@ func TestMachinesNeverShareNameOrMACAddress(t *testing.T) {
 	c := r.create("web1")
 	second, err := r.driver.Status(t.Context(), c)
 	r.must(err)
-	if second.Properties["libvirt.domain"] != "web1-"+strings.ToLower(c.Key[:8]) || first.Properties["mac.eth0"] == second.Properties["mac.eth0"] {
+	if second.Properties["libvirt.domain"] != "web1-"+strings.ToLower(c.Key[:8]) ||
+		first.Properties["mac.eth0"] == second.Properties["mac.eth0"] {
 		t.Errorf("%v and %v", first.Properties, second.Properties)
 	}
 	r.settings["vm_mac"] = strings.ToUpper(first.Properties["mac.eth0"])

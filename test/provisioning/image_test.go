@@ -119,7 +119,9 @@ func (r *rig) useInstaller() {
 	r.must(os.WriteFile(dir+"/script", []byte(script), 0o644))
 	files := http.FileServer(http.Dir(dir))
 	r.distribution = values{
-		"mirror": r.serveLocally(files.ServeHTTP), "vmlinuzPath": "/vmlinuz", "initrdPath": "initrd",
+		"mirror":       r.serveLocally(files.ServeHTTP),
+		"vmlinuzPath":  "/vmlinuz",
+		"initrdPath":   "initrd",
 		"kernelParams": "console=ttyS0 quiet no_timer_check cryptomgr.notests installer=" + r.serve(files) + "/script",
 	}
 }
@@ -149,7 +151,8 @@ func TestInstallerRunsOnceAndThenTheDiskBoots(t *testing.T) {
 	_, err = bufio.NewReader(console).ReadString('!')
 	r.must(err)
 	r.must(r.driver.CleanUp(ctx, c))
-	if left := r.inPool("muster-*"); len(left) != 1+len(r.tokenVolumes()) || strings.Contains(r.virsh("dumpxml web1"), "<kernel>") {
+	if left := r.inPool("muster-*"); len(left) != 1+len(r.tokenVolumes()) ||
+		strings.Contains(r.virsh("dumpxml web1"), "<kernel>") {
 		t.Errorf("the installer is still there: %v", left)
 	}
 

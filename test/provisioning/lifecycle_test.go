@@ -57,7 +57,8 @@ func TestNewMachinesReturnFromSavedMemoryAndWithTheHypervisor(t *testing.T) {
 
 	r.must(r.Reboot(t.Context()))
 	r.wait(func() error { return lacks(r.virsh("list --state-running --name"), "firmware", "seed") })
-	r.must(lacks(r.virsh("domstate firmware --reason")+r.virsh("domstate seed --reason"), "running (restored)running (restored)"))
+	r.must(lacks(r.virsh("domstate firmware --reason")+r.virsh("domstate seed --reason"),
+		"running (restored)running (restored)"))
 	r.must(lacks(r.virsh("list --inactive --no-autostart --name"), "off", "stopped", "manual"))
 
 	r.virsh("managedsave seed")
@@ -85,8 +86,13 @@ func TestDiskThatOthersNeedIsNotDestroyed(t *testing.T) {
 		r.final(r.driver.Destroy(ctx, c), by)
 		r.must(lacks(r.virsh("domstate web1; vol-list default"), "running", disk))
 	}
-	for _, clone := range [][2]string{{hypervisor.PoolPath, disk}, {hypervisor.PoolPath, "./" + disk[len(hypervisor.PoolPath)+1:]}, {"/run/other", disk}} {
-		_, err := r.Run(ctx, `mkdir -p "$0"; qemu-img create -u -f qcow2 -F qcow2 -b "$1" "$0/clone.qcow2" 2M`, clone[0], clone[1])
+	for _, clone := range [][2]string{
+		{hypervisor.PoolPath, disk},
+		{hypervisor.PoolPath, "./" + disk[len(hypervisor.PoolPath)+1:]},
+		{"/run/other", disk},
+	} {
+		_, err := r.Run(ctx, `mkdir -p "$0"; qemu-img create -u -f qcow2 -F qcow2 -b "$1" "$0/clone.qcow2" 2M`,
+			clone[0], clone[1])
 		r.must(err)
 		if clone[0] != hypervisor.PoolPath {
 			r.virsh("pool-create-as other dir --target " + clone[0])
@@ -107,7 +113,10 @@ func TestMachineDoesNotStartOnAChangedImage(t *testing.T) {
 	r := newBlankRig(t)
 	dir := t.TempDir()
 	r.run("sh", "-ec", `chmod 755 "$0" "$0/.."; truncate -s 1M "$0/image"`, dir)
-	download := values{"image": r.serveLocally(http.FileServer(http.Dir(dir)).ServeHTTP) + "/image", "image.checksum": r.checksum(dir + "/image")}
+	download := values{
+		"image":          r.serveLocally(http.FileServer(http.Dir(dir)).ServeHTTP) + "/image",
+		"image.checksum": r.checksum(dir + "/image"),
+	}
 	for _, distribution := range []values{r.distribution, {"image": dir + "/image"}, download} {
 		r.distribution = distribution
 		c := r.create("web1")
@@ -154,7 +163,11 @@ func TestChangedMemoryAndProcessorsApplyAtTheNextStart(t *testing.T) {
 func TestEmulatedMachineGetsTheBestProcessor(t *testing.T) {
 	r := newBlankRig(t)
 	template := string(r.files["libvirt.domain.fmt"])
-	for name, cpu := range map[string]string{"default": "<cpu mode='maximum'/>", "none": "", "host": "<cpu mode='host-passthrough'/>"} {
+	for name, cpu := range map[string]string{
+		"default": "<cpu mode='maximum'/>",
+		"none":    "",
+		"host":    "<cpu mode='host-passthrough'/>",
+	} {
 		r.files["libvirt.domain.fmt"] = []byte(strings.Replace(template, "<cpu mode='maximum'/>", cpu, 1))
 		c := r.create(name)
 		r.must(lacks(r.virsh("dumpxml --inactive "+name), "<cpu mode='maximum'"))
@@ -171,7 +184,8 @@ func TestCheckFindsWhatTheHypervisorLacks(t *testing.T) {
 	r.settings["vm_bridge"] = "br9"
 	r.settings["vm_memory"] = 900_000_000
 	r.settings["vm_nvirtcpus"] = 5000
-	r.final(r.tryCreate(new(r.newCall()), "web1"), `no bridge "br9"`, "vm_memory: the hypervisor has only", "vm_nvirtcpus: ")
+	r.final(r.tryCreate(new(r.newCall()), "web1"), `no bridge "br9"`,
+		"vm_memory: the hypervisor has only", "vm_nvirtcpus: ")
 	r.must(lacks(fmt.Sprint(r.driver.Test(t.Context(), r.newCall())), "vm_bridge", "vm_memory"))
 	r.must(r.leftovers())
 }

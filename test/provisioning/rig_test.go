@@ -89,17 +89,26 @@ func encode(v values) map[string]json.RawMessage {
 // newCall returns the call for a new machine.
 func (r *rig) newCall() drivers.Call {
 	return drivers.Call{
-		Key: model.NewID(), Settings: encode(r.settings), Reach: drivers.Reach{Local: true}, Connection: r.URL(r.kind),
-		Owner: drivers.Owner{Cluster: "cluster", Organization: "ours"},
+		Key:        model.NewID(),
+		Settings:   encode(r.settings),
+		Reach:      drivers.Reach{Local: true},
+		Connection: r.URL(r.kind),
+		Owner:      drivers.Owner{Cluster: "cluster", Organization: "ours"},
 	}
 }
 
 func (r *rig) spec(host string) drivers.Spec {
 	return drivers.Spec{
-		Host: host, Token: "the-token", Bus: []string{"amqps://192.0.2.1"},
-		Distribution: &drivers.Distribution{Settings: encode(r.distribution), Origins: map[string]model.PathOrigin{
-			"image": model.PathFromAdministrator, "vmlinuzPath": model.PathFromAdministrator,
-		}},
+		Host:  host,
+		Token: "the-token",
+		Bus:   []string{"amqps://192.0.2.1"},
+		Distribution: &drivers.Distribution{
+			Settings: encode(r.distribution),
+			Origins: map[string]model.PathOrigin{
+				"image":       model.PathFromAdministrator,
+				"vmlinuzPath": model.PathFromAdministrator,
+			},
+		},
 		Render: func(ctx context.Context, _ drivers.FileOf, name string, vars values) ([]byte, error) {
 			distribution := maps.Clone(r.distribution)
 			for key, path := range vars["_distribution"].(map[string]string) {
@@ -220,7 +229,8 @@ func (r *rig) final(err error, parts ...string) {
 // wait repeats check until it returns nil.
 func (r *rig) wait(check func() error) {
 	r.t.Helper()
-	if err := poll.Wait(context.Background(), "a check to pass", limit, func(context.Context) (bool, error) { return true, check() }); err != nil {
+	if err := poll.Wait(context.Background(), "a check to pass", limit,
+		func(context.Context) (bool, error) { return true, check() }); err != nil {
 		r.t.Fatal(err)
 	}
 }

@@ -35,13 +35,19 @@ func (r *rig) withNodes(nodes int, args ...string) *siteRig {
 	r.must(hypervisor.Image{Repository: repository}.Write(r.t.Context(), r.Pool+"/debian.img"))
 	var err error
 	s.site, err = site.Start(r.t.Context(), site.Config{
-		Bin: bin, Dir: s.dir, Nodes: nodes, Host: hypervisor.Address, Prefix: r.Prefix(), Dial: r.Dial,
-		Args: append(args, "--platform-allow", "local"),
+		Bin:    bin,
+		Dir:    s.dir,
+		Nodes:  nodes,
+		Host:   hypervisor.Address,
+		Prefix: r.Prefix(),
+		Dial:   r.Dial,
+		Args:   append(args, "--platform-allow", "local"),
 	})
 	r.must(err)
 	r.t.Cleanup(func() {
 		if r.t.Failed() {
-			out, _ := s.try("muster host timeline web1; muster machine console web1 | tail -20; grep -hv '\"INFO\"' n?/log | tail")
+			out, _ := s.try(
+				"muster host timeline web1; muster machine console web1 | tail -20; grep -hv '\"INFO\"' n?/log | tail")
 			r.t.Log(out)
 		}
 		_ = s.site.Stop()
@@ -57,7 +63,8 @@ func (s *siteRig) try(script string) (string, error) {
 	cmd := s.Command(context.Background(), "timeout", fmt.Sprint(limit.Seconds()), "sh", "-ec", script)
 	cmd.Dir = s.dir
 	cmd.Env = []string{
-		"PATH=" + s.bin + ":" + os.Getenv("PATH"), "HOME=" + s.dir, "MUSTER_API=" + s.site.Nodes[0].API(), "MUSTER_USER=admin",
+		"PATH=" + s.bin + ":" + os.Getenv("PATH"), "HOME=" + s.dir,
+		"MUSTER_API=" + s.site.Nodes[0].API(), "MUSTER_USER=admin",
 		"MUSTER_PASSWORD_FILE=" + s.site.AdminPasswordFile(), "MUSTER_ORGANIZATION=acme", "MUSTER_ENVIRONMENT=Dev",
 	}
 	out, err := cmd.CombinedOutput()
@@ -189,7 +196,8 @@ func TestImageOfAMachineHasItsFilesButNotItsIdentity(t *testing.T) {
 		t.Error("the copy was booted in the hypervisor's network while it had the identity of its original")
 	}
 	s.untilInside("web1", "cat /etc/machine-id /etc/ssh/*; "+agentStatus, id, "Connected")
-	if out := s.untilInside("web2", "cat /etc/machine-id /etc/motd; ls /etc/ssh", "this is web1"); strings.Contains(out, id) || strings.Contains(out, "ssh_host") {
+	if out := s.untilInside("web2", "cat /etc/machine-id /etc/motd; ls /etc/ssh", "this is web1"); strings.Contains(out,
+		id) || strings.Contains(out, "ssh_host") {
 		t.Errorf("the copy has the identity of its original:\n%s", out)
 	}
 	s.sh("muster machine destroy web1; muster machine destroy web2")
@@ -207,8 +215,10 @@ func TestProvisioningSurvivesTheLossOfTheLeaderInEachStep(t *testing.T) {
 	s := newRig(t, "lxc").withNodes(3)
 	s.run("qemu-img", "convert", "-O", "qcow2", s.Pool+"/debian.img", s.dir+"/debian.qcow2")
 	moments := []interruption{
-		{"check", procRefreshPool, ""}, {"image", procUpload, ""}, {"disk", procCloneVolume, ""}, {"seed", procUpload, "muster.token"},
-		{"define", procDefine, ""}, {"start", procStart, ""}, {"enroll", procGetState, ""}, {"clean up", procDeleteVolume, "muster.bus"},
+		{"check", procRefreshPool, ""}, {"image", procUpload, ""}, {"disk", procCloneVolume, ""},
+		{"seed", procUpload, "muster.token"},
+		{"define", procDefine, ""}, {"start", procStart, ""}, {"enroll", procGetState, ""},
+		{"clean up", procDeleteVolume, "muster.bus"},
 	}
 	var next, refreshes, uploaded atomic.Int32
 	reached := make(chan struct{}, len(moments))
@@ -233,7 +243,8 @@ func TestProvisioningSurvivesTheLossOfTheLeaderInEachStep(t *testing.T) {
 		<-killed
 		return false
 	})
-	s.describe(url, "--setting image="+s.serve(http.FileServer(http.Dir(s.dir)))+"/debian.qcow2 --setting image.checksum="+s.checksum(s.dir+"/debian.qcow2"))
+	s.describe(url, "--setting image="+s.serve(http.FileServer(http.Dir(s.dir)))+
+		"/debian.qcow2 --setting image.checksum="+s.checksum(s.dir+"/debian.qcow2"))
 	s.sh("muster machine provision web1")
 	for _, moment := range moments {
 		select {

@@ -73,7 +73,8 @@ func TestSSHVerifiesBothSidesAndCarriesVNC(t *testing.T) {
 		_ = sshd.Run() // the driver reports what matters
 	})
 	r.settings["libvirt.connectUrl"] = "qemu+ssh://root@" + address + "/system"
-	r.settings["libvirt.sshKey"], r.settings["libvirt.sshHostKey"] = r.read(dir+"/user"), "hypervisor "+r.read(dir+"/host.pub")
+	r.settings["libvirt.sshKey"], r.settings["libvirt.sshHostKey"] = r.read(dir+"/user"), "hypervisor "+
+		r.read(dir+"/host.pub")
 	r.blames("libvirt.sshKey", values{"libvirt.sshKey": r.read(dir + "/other")})
 	r.blames("libvirt.sshHostKey", values{"libvirt.sshHostKey": r.read(dir + "/other.pub")})
 	r.blames("libvirt.sshHostKey", values{"libvirt.sshHostKey": ""})
@@ -118,10 +119,14 @@ func TestTLSVerifiesBothSidesAndDownloadsObeyThePolicy(t *testing.T) {
 	})
 	r.settings["libvirt.caCert"] = r.read(dir + "/ca.crt")
 	r.settings["libvirt.connectUrl"] = "qemu://" + address + "/system"
-	r.settings["libvirt.clientCert"], r.settings["libvirt.clientKey"] = r.read(dir+"/client.crt"), r.read(dir+"/client.key")
+	r.settings["libvirt.clientCert"], r.settings["libvirt.clientKey"] = r.read(dir+
+		"/client.crt"), r.read(dir+"/client.key")
 	r.blames("libvirt.caCert", values{"libvirt.caCert": r.read(dir + "/other.crt")})
 	r.blames("libvirt.clientKey", values{"libvirt.clientKey": r.read(dir + "/other.key")})
-	r.blames("libvirt.clientCert", values{"libvirt.clientCert": r.read(dir + "/other.crt"), "libvirt.clientKey": r.read(dir + "/other.key")})
+	r.blames("libvirt.clientCert", values{
+		"libvirt.clientCert": r.read(dir + "/other.crt"),
+		"libvirt.clientKey":  r.read(dir + "/other.key"),
+	})
 
 	r.useBlankImage()
 	_, err := r.driver.Dial(t.Context(), r.create("web1"))

@@ -63,7 +63,8 @@ func (g *cgroups) create() error {
 	return nil
 }
 
-// vacate moves processes to a leaf if the machine has version 2, where a group with processes cannot delegate controllers.
+// vacate moves processes to a leaf if the machine has version 2, where a group with processes cannot delegate
+// controllers.
 func (g *cgroups) vacate(pids ...int) error {
 	if g.hierarchies != nil {
 		return nil
@@ -110,12 +111,13 @@ func (g *cgroups) thaw() {
 
 // delete deletes the groups as soon as their processes have ended.
 func (g *cgroups) delete() error {
-	return poll.Wait(context.Background(), "the end of the sandbox's processes", time.Minute, func(context.Context) (bool, error) {
-		for _, dir := range slices.Backward(g.all()) {
-			if err := os.Remove(dir); err != nil {
-				return false, fmt.Errorf("delete a control group: %w", err)
+	return poll.Wait(context.Background(), "the end of the sandbox's processes",
+		time.Minute, func(context.Context) (bool, error) {
+			for _, dir := range slices.Backward(g.all()) {
+				if err := os.Remove(dir); err != nil {
+					return false, fmt.Errorf("delete a control group: %w", err)
+				}
 			}
-		}
-		return true, nil
-	})
+			return true, nil
+		})
 }

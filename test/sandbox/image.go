@@ -13,8 +13,8 @@ import (
 	"github.com/muster-hq/muster/test/site"
 )
 
-// Image builds the image muster:VERSION from the programs of testenv.Programs, and returns the path of its archive. repository is the
-// path of the repository's root.
+// Image builds the image muster:VERSION from the programs of testenv.Programs, and returns the path of its archive.
+// repository is the path of the repository's root.
 func Image(t testing.TB, repository, version string) string {
 	t.Helper()
 	bin := testenv.Programs(t)
@@ -27,7 +27,11 @@ func Image(t testing.TB, repository, version string) string {
 		t.Fatal(err)
 	}
 	err = image.Write(archive, image.Config{
-		Version: version, Arch: runtime.GOARCH, Muster: filepath.Join(bin, "muster"), Agent: filepath.Join(dir, "agent"), Created: time.Unix(0, 0),
+		Version: version,
+		Arch:    runtime.GOARCH,
+		Muster:  filepath.Join(bin, "muster"),
+		Agent:   filepath.Join(dir, "agent"),
+		Created: time.Unix(0, 0),
 	})
 	if err = errors.Join(err, archive.Close()); err != nil {
 		t.Fatal(err)

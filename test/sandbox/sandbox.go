@@ -1,6 +1,6 @@
-// Package sandbox runs container runtimes for tests without changing the machine. A sandbox has its own mounts, network, processes and
-// control groups. It sees the machine's files, except for /run, /var/lib, /var/log, /opt and /usr/libexec, which are empty. Its
-// changes to /etc are private, and the kernel's global settings are read-only.
+// Package sandbox runs container runtimes for tests without changing the machine. A sandbox has its own mounts,
+// network, processes and control groups. It sees the machine's files, except for /run, /var/lib, /var/log, /opt and
+// /usr/libexec, which are empty. Its changes to /etc are private, and the kernel's global settings are read-only.
 package sandbox
 
 import (
@@ -35,8 +35,8 @@ type Sandbox struct {
 	pid    int    // of the first process, outside
 }
 
-// New starts a sandbox whose network has only a loopback. It ends with the test, together with all its processes. Where none can be
-// started, New skips the test, or fails it if CI=true is set.
+// New starts a sandbox whose network has only a loopback. It ends with the test, together with all its processes. Where
+// none can be started, New skips the test, or fails it if CI=true is set.
 func New(t testing.TB) *Sandbox {
 	t.Helper()
 	if os.Geteuid() != 0 {
@@ -109,7 +109,8 @@ func (s *Sandbox) start(t testing.TB, root string) error {
 	return s.groups.vacate(cmd.Process.Pid, s.pid)
 }
 
-// Command returns a command that runs inside, in Dir unless its Dir is changed. It is killed with its children when ctx ends.
+// Command returns a command that runs inside, in Dir unless its Dir is changed. It is killed with its children when ctx
+// ends.
 func (s *Sandbox) Command(ctx context.Context, name string, args ...string) *exec.Cmd {
 	script := fmt.Sprintf(`%sexec nsenter -t %d -C -m -n -p -u -i -W "$PWD" -- "$@"`, s.groups.enter(), s.pid)
 	cmd := exec.CommandContext(ctx, "sh", append([]string{"-c", script, "sh", name}, args...)...)
@@ -133,7 +134,8 @@ func (s *Sandbox) Run(t testing.TB, name string, args ...string) string {
 	return string(out)
 }
 
-// Start starts a daemon inside, which runs until the sandbox ends. If the test fails, the end of its output is logged under name.
+// Start starts a daemon inside, which runs until the sandbox ends. If the test fails, the end of its output is logged
+// under name.
 func (s *Sandbox) Start(t testing.TB, name string, argv ...string) {
 	t.Helper()
 	log, err := os.CreateTemp(s.logs, "log")

@@ -22,7 +22,8 @@ func TestSandboxLeavesTheMachineUnchanged(t *testing.T) {
 			t.Errorf("commands run in %s", got)
 		}
 		const rewrite = `value=$(cat /proc/sys/kernel/panic); echo $value >/proc/sys/kernel/panic`
-		if out, _ := s.Command(t.Context(), "sh", "-c", rewrite).CombinedOutput(); !strings.Contains(string(out), "Read-only") {
+		if out, _ := s.Command(t.Context(), "sh", "-c",
+			rewrite).CombinedOutput(); !strings.Contains(string(out), "Read-only") {
 			t.Errorf("writing a setting of the kernel: %q", out)
 		}
 	})

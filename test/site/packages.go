@@ -9,8 +9,8 @@ import (
 	"runtime"
 )
 
-// Pack builds packages of programs into out, as make packages does but with little compression. The programs are for this
-// processor, unless their names end like -linux-arm64.
+// Pack builds packages of programs into out, as make packages does but with little compression. The programs are for
+// this processor, unless their names end like -linux-arm64.
 func Pack(ctx context.Context, repository, version, out string, programs ...string) error {
 	bin, err := os.MkdirTemp("", "pack")
 	if err != nil {

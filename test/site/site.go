@@ -96,7 +96,10 @@ func Start(ctx context.Context, cfg Config) (*Site, error) {
 	}
 	s := &Site{cfg: cfg, Org: "demo", Env: "production"}
 	if cfg.Dial != nil {
-		s.http = &http.Client{Timeout: time.Minute, Transport: &http.Transport{DialContext: cfg.Dial, IdleConnTimeout: time.Minute}}
+		s.http = &http.Client{
+			Timeout:   time.Minute,
+			Transport: &http.Transport{DialContext: cfg.Dial, IdleConnTimeout: time.Minute},
+		}
 	}
 	host := cfg.Host
 	if cfg.Prefix != nil || cfg.Place != nil {
@@ -132,9 +135,17 @@ func (s *Site) newNode(i int, ports []int) (*Node, error) {
 	}
 	at := func(k int) string { return net.JoinHostPort(place.Host, strconv.Itoa(ports[k])) }
 	name := fmt.Sprintf("n%d", i+1)
-	n := &Node{Dir: filepath.Join(s.cfg.Dir, name), HTTP: at(0), Cluster: at(1), Gossip: at(2), BusAddr: at(3), join: i > 0}
+	n := &Node{
+		Dir:     filepath.Join(s.cfg.Dir, name),
+		HTTP:    at(0),
+		Cluster: at(1),
+		Gossip:  at(2),
+		BusAddr: at(3),
+		join:    i > 0,
+	}
 	argv := append([]string{}, place.Prefix...)
-	argv = append(argv, filepath.Join(place.Bin, "muster"), "server", "--name", name, "--data", filepath.Join(n.Dir, "data"),
+	argv = append(argv, filepath.Join(place.Bin, "muster"), "server", "--name",
+		name, "--data", filepath.Join(n.Dir, "data"),
 		"--http", n.HTTP, "--cluster", n.Cluster, "--gossip", n.Gossip, "--bus-listen", n.BusAddr, "--advertise", place.Host)
 	if n.join {
 		argv = append(argv, "--join", s.Nodes[0].Cluster, "--token-file", s.joinToken())
@@ -153,7 +164,8 @@ func (s *Site) newNode(i int, ports []int) (*Node, error) {
 		argv = append(argv, "--log-level", "debug")
 	}
 	argv = append(argv, s.cfg.Args...)
-	n.Process = newProcess(name, filepath.Join(n.Dir, "log"), []string{"MUSTER_DRAIN=0s"}, argv...) // no load balancer has to notice; a flag overrides it
+	// No load balancer has to notice; a flag overrides it.
+	n.Process = newProcess(name, filepath.Join(n.Dir, "log"), []string{"MUSTER_DRAIN=0s"}, argv...)
 	return n, os.MkdirAll(n.Dir, 0o755)
 }
 
@@ -174,7 +186,8 @@ func (s *Site) startAll(ctx context.Context) error {
 		return err
 	}
 	var tok spec.JoinToken
-	if err := c.Call(ctx, client.Op{Name: "cluster.token", Body: spec.JoinTokenRequest{Expires: "1h", Uses: new(int)}}, &tok); err != nil {
+	if err := c.Call(ctx, client.Op{Name: "cluster.token", Body: spec.JoinTokenRequest{Expires: "1h", Uses: new(int)}},
+		&tok); err != nil {
 		return fmt.Errorf("make a join token: %w", err)
 	}
 	if err := os.WriteFile(s.joinToken(), []byte(tok.Token+"\n"), 0o600); err != nil {
@@ -232,7 +245,12 @@ func (s *Site) Client(i int) (*client.Client, error) {
 	if err != nil {
 		return nil, err
 	}
-	return client.New(client.Config{URL: s.Nodes[i].API(), User: "admin", Password: strings.TrimSpace(string(pw)), HTTP: s.http})
+	return client.New(client.Config{
+		URL:      s.Nodes[i].API(),
+		User:     "admin",
+		Password: strings.TrimSpace(string(pw)),
+		HTTP:     s.http,
+	})
 }
 
 // AdminPasswordFile returns the path of the file with the first administrator's password.
@@ -284,7 +302,11 @@ func (s *Site) EnrollToken(ctx context.Context, uses int) (string, error) {
 		return "", err
 	}
 	var tok spec.EnrollToken
-	op := client.Op{Name: "enrolltokens.create", Params: s.Params(), Body: spec.EnrollTokenRequest{Uses: &uses, Expires: "24h"}}
+	op := client.Op{
+		Name:   "enrolltokens.create",
+		Params: s.Params(),
+		Body:   spec.EnrollTokenRequest{Uses: &uses, Expires: "24h"},
+	}
 	if err := c.Call(ctx, op, &tok); err != nil {
 		return "", fmt.Errorf("make an enrollment token: %w", err)
 	}
@@ -326,7 +348,8 @@ func (s *Site) StartAgent(cfg AgentConfig) (*Agent, error) {
 	dir := filepath.Join(s.cfg.Dir, cfg.Host)
 	a := &Agent{Host: cfg.Host, Root: cfg.Root, State: filepath.Join(dir, "state")}
 	argv := append([]string{}, cfg.Prefix...)
-	argv = append(argv, filepath.Join(cfg.Bin, "muster-agent"), "run", "--token-file", cfg.TokenFile, "--state", a.State, "--name", cfg.Host)
+	argv = append(argv, filepath.Join(cfg.Bin, "muster-agent"), "run", "--token-file",
+		cfg.TokenFile, "--state", a.State, "--name", cfg.Host)
 	if cfg.Root != "" {
 		if err := os.MkdirAll(cfg.Root, 0o755); err != nil {
 			return nil, err

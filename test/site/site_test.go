@@ -28,7 +28,9 @@ func start(t *testing.T, p *Process) {
 // waitForOutput waits until a process has written a word.
 func waitForOutput(t *testing.T, p *Process, word string) {
 	t.Helper()
-	err := poll.Wait(t.Context(), word, 60*time.Second, func(context.Context) (bool, error) { return strings.Contains(p.Tail(), word), nil })
+	err := poll.Wait(t.Context(), word, 60*time.Second, func(context.Context) (bool, error) {
+		return strings.Contains(p.Tail(), word), nil
+	})
 	if err != nil {
 		t.Fatalf("%v; the output is %q", err, p.Tail())
 	}
@@ -86,14 +88,28 @@ func TestTailReturnsEndOfOutput(t *testing.T) {
 
 func TestStartReturnsOutputOfNodeThatExits(t *testing.T) {
 	bin := t.TempDir()
-	if err := os.WriteFile(filepath.Join(bin, "muster"), []byte("#!/bin/sh\necho no node today \"$@\"\nexit 1\n"), 0o755); err != nil {
+	if err := os.WriteFile(filepath.Join(bin, "muster"),
+		[]byte("#!/bin/sh\necho no node today \"$@\"\nexit 1\n"), 0o755); err != nil {
 		t.Fatal(err)
 	}
-	s, err := Start(t.Context(), Config{Bin: bin, Dir: t.TempDir(), Nodes: 1, Bus: "amqp://broker", BusPasswordFile: "/pw", Args: []string{"--more"}, Debug: true})
+	s, err := Start(t.Context(), Config{
+		Bin:             bin,
+		Dir:             t.TempDir(),
+		Nodes:           1,
+		Bus:             "amqp://broker",
+		BusPasswordFile: "/pw",
+		Args:            []string{"--more"},
+		Debug:           true,
+	})
 	if err == nil || s != nil {
 		t.Fatal("Start succeeded")
 	}
-	for _, w := range []string{"n1 ended", "no node today server --name n1 --data ", "--bus amqp://broker --bus-password-file /pw", "--log-level debug --more"} {
+	for _, w := range []string{
+		"n1 ended",
+		"no node today server --name n1 --data ",
+		"--bus amqp://broker --bus-password-file /pw",
+		"--log-level debug --more",
+	} {
 		if !strings.Contains(err.Error(), w) {
 			t.Errorf("the error is %q, expected %q in it", err, w)
 		}

@@ -70,7 +70,8 @@ func (r *register) check() (ok bool, report string) {
 	var b strings.Builder
 	fmt.Fprintf(&b, "the history of %s is not linearizable (%s)\n", r.key, res)
 	for _, op := range r.ops {
-		fmt.Fprintf(&b, "%s..%s client %d %s\n", time.Duration(op.Call), time.Duration(op.Return), op.ClientId, registerModel.DescribeOperation(op.Input, op.Output))
+		fmt.Fprintf(&b, "%s..%s client %d %s\n",
+			time.Duration(op.Call), time.Duration(op.Return), op.ClientId, registerModel.DescribeOperation(op.Input, op.Output))
 	}
 	return false, b.String()
 }
@@ -106,9 +107,17 @@ func newClients(l *lab, org string) *clients {
 func (l *lab) newOrganization(org string) *client.Client {
 	admin := l.client(l.frontAddr)
 	l.retryCall(admin, client.Op{Name: "organizations.create", Body: map[string]string{"name": org}}, nil)
-	l.retryCall(admin, client.Op{Name: "environments.create", Params: map[string]string{"org": org}, Body: map[string]string{"name": "e"}}, nil)
+	l.retryCall(admin, client.Op{
+		Name:   "environments.create",
+		Params: map[string]string{"org": org},
+		Body:   map[string]string{"name": "e"},
+	}, nil)
 	var key struct{ Token string }
-	op := client.Op{Name: "applicationkeys.create", Params: map[string]string{"org": org}, Body: map[string]any{"name": "torture", "method": "TOKEN", "group": "admin"}}
+	op := client.Op{
+		Name:   "applicationkeys.create",
+		Params: map[string]string{"org": org},
+		Body:   map[string]any{"name": "torture", "method": "TOKEN", "group": "admin"},
+	}
 	l.retryCall(admin, op, &key)
 	return l.clientOf(client.Config{URL: "http://" + l.frontAddr + "/api", AppKey: key.Token, HTTP: l.http})
 }
@@ -144,7 +153,10 @@ func (c *clients) run(r *rand.Rand) (stop func()) {
 	for range 3 { // one may hang on a dead node until the load balancer notices
 		start(30*time.Millisecond, func(*rand.Rand) { c.probe() })
 	}
-	return func() { close(ended); wg.Wait() }
+	return func() {
+		close(ended)
+		wg.Wait()
+	}
 }
 
 func (c *clients) pick(r *rand.Rand) *register {
@@ -335,7 +347,8 @@ func (c *clients) waitForAgreement() {
 		for i := range c.l.site.Nodes[1:] {
 			other, more := c.settings(i + 1)
 			if more != text {
-				return false, fmt.Errorf("%s and %s differ in: %s", c.l.site.Nodes[0].Name, c.l.site.Nodes[i+1].Name, differences(first, other))
+				return false, fmt.Errorf("%s and %s differ in: %s",
+					c.l.site.Nodes[0].Name, c.l.site.Nodes[i+1].Name, differences(first, other))
 			}
 		}
 		return true, nil

@@ -72,7 +72,10 @@ func (l *lab) dropRepeatedly(pairs ...[2]int) (end func() int) {
 			}
 		}
 	}()
-	return func() int { close(stop); return <-dropped }
+	return func() int {
+		close(stop)
+		return <-dropped
+	}
 }
 
 // slowDisk limits the writes per second to the disks of nodes.
@@ -115,7 +118,8 @@ func (l *lab) fillDisk(c *clients, i int) (end func() int) {
 
 // limitRate limits the bandwidth of what a node sends, which also delays it.
 func (l *lab) limitRate(i int) (end func() int) {
-	l.must(run(l.hosts[i].Command("tc", "qdisc", "add", "dev", "eth0", "root", "tbf", "rate", "2mbit", "burst", "16kb", "latency", "300ms"), ""))
+	l.must(run(l.hosts[i].Command("tc", "qdisc", "add", "dev", "eth0", "root", "tbf", "rate",
+		"2mbit", "burst", "16kb", "latency", "300ms"), ""))
 	return func() int {
 		l.must(run(l.hosts[i].Command("tc", "qdisc", "del", "dev", "eth0", "root"), ""))
 		return 1
@@ -126,21 +130,42 @@ func (l *lab) limitRate(i int) (end func() int) {
 func (l *lab) unplug(i int) (end func() int) {
 	link := func(state string) { l.must(run(l.net.Command("ip", "link", "set", l.hosts[i].Port, state), "")) }
 	link("down")
-	return func() int { link("up"); return 1 }
+	return func() int {
+		link("up")
+		return 1
+	}
 }
 
 func faults() []fault {
 	return []fault{
-		{"kill -9 of the leader", func(l *lab, _ *clients) func() int { x, _, _ := l.leader(); return l.kill(x) }},
-		{"kill -9 of a follower", func(l *lab, _ *clients) func() int { _, a, _ := l.leader(); return l.kill(a) }},
-		{"kill -9 of the majority", func(l *lab, _ *clients) func() int { x, a, _ := l.leader(); return l.kill(x, a) }},
-		{"SIGSTOP of the leader", func(l *lab, _ *clients) func() int { x, _, _ := l.leader(); return l.pause(x) }},
-		{"SIGSTOP of the majority", func(l *lab, _ *clients) func() int { x, a, _ := l.leader(); return l.pause(a, x) }},
+		{"kill -9 of the leader", func(l *lab, _ *clients) func() int {
+			x, _, _ := l.leader()
+			return l.kill(x)
+		}},
+		{"kill -9 of a follower", func(l *lab, _ *clients) func() int {
+			_, a, _ := l.leader()
+			return l.kill(a)
+		}},
+		{"kill -9 of the majority", func(l *lab, _ *clients) func() int {
+			x, a, _ := l.leader()
+			return l.kill(x, a)
+		}},
+		{"SIGSTOP of the leader", func(l *lab, _ *clients) func() int {
+			x, _, _ := l.leader()
+			return l.pause(x)
+		}},
+		{"SIGSTOP of the majority", func(l *lab, _ *clients) func() int {
+			x, a, _ := l.leader()
+			return l.pause(a, x)
+		}},
 		{"the leader is cut off from the followers", func(l *lab, _ *clients) func() int {
 			x, a, b := l.leader()
 			return l.dropPackets(bothWays([2]int{x, a}, [2]int{x, b})...)
 		}},
-		{"the leader is unplugged", func(l *lab, _ *clients) func() int { x, _, _ := l.leader(); return l.unplug(x) }},
+		{"the leader is unplugged", func(l *lab, _ *clients) func() int {
+			x, _, _ := l.leader()
+			return l.unplug(x)
+		}},
 		{"leader and one follower cannot connect", func(l *lab, _ *clients) func() int {
 			x, a, _ := l.leader()
 			return l.dropPackets(bothWays([2]int{x, a})...)
@@ -166,15 +191,31 @@ func faults() []fault {
 			return l.dropRepeatedly(bothWays([2]int{x, a}, [2]int{x, b})...)
 		}},
 		{"20% of the packets are lost", func(l *lab, _ *clients) func() int { return l.dropShare(20, 0, 1, 2) }},
-		{"the leader's network is slow", func(l *lab, _ *clients) func() int { x, _, _ := l.leader(); return l.limitRate(x) }},
-		{"the leader's disk is slow", func(l *lab, _ *clients) func() int { x, _, _ := l.leader(); return l.slowDisk(8, x) }},
-		{"a follower's disk is slow", func(l *lab, _ *clients) func() int { _, a, _ := l.leader(); return l.slowDisk(8, a) }},
-		{"the leader's disk is full", func(l *lab, c *clients) func() int { x, _, _ := l.leader(); return l.fillDisk(c, x) }},
-		{"a follower's disk is full", func(l *lab, c *clients) func() int { _, a, _ := l.leader(); return l.fillDisk(c, a) }},
+		{"the leader's network is slow", func(l *lab, _ *clients) func() int {
+			x, _, _ := l.leader()
+			return l.limitRate(x)
+		}},
+		{"the leader's disk is slow", func(l *lab, _ *clients) func() int {
+			x, _, _ := l.leader()
+			return l.slowDisk(8, x)
+		}},
+		{"a follower's disk is slow", func(l *lab, _ *clients) func() int {
+			_, a, _ := l.leader()
+			return l.slowDisk(8, a)
+		}},
+		{"the leader's disk is full", func(l *lab, c *clients) func() int {
+			x, _, _ := l.leader()
+			return l.fillDisk(c, x)
+		}},
+		{"a follower's disk is full", func(l *lab, c *clients) func() int {
+			_, a, _ := l.leader()
+			return l.fillDisk(c, a)
+		}},
 	}
 }
 
-// answersReady reports whether node i answers a linearizable read, and has not failed: it may still read while it stops.
+// answersReady reports whether node i answers a linearizable read, and has not failed: it may still read while it
+// stops.
 func (l *lab) answersReady(ctx context.Context, i int) bool {
 	ctx, cancel := context.WithTimeout(ctx, 5*time.Second)
 	defer cancel()

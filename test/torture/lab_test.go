@@ -71,11 +71,21 @@ func newLab(t *testing.T, bin string) *lab {
 		l.disks = append(l.disks, newDisk(t, filepath.Join(dir, fmt.Sprintf("n%d", i+1), "data"), l.hosts[i].Name))
 	}
 	dial := func(_ context.Context, _, address string) (net.Conn, error) { return l.net.Dial(address) }
-	l.http = &http.Client{Timeout: time.Minute, Transport: &http.Transport{DialContext: dial, MaxIdleConnsPerHost: 64, IdleConnTimeout: time.Minute}}
+	l.http = &http.Client{
+		Timeout:   time.Minute,
+		Transport: &http.Transport{DialContext: dial, MaxIdleConnsPerHost: 64, IdleConnTimeout: time.Minute},
+	}
 	var err error
-	l.site, err = site.Start(t.Context(), site.Config{Bin: bin, Dir: dir, Nodes: 3, Args: []string{"--raft-multiplier", "1", "--raft-snapshot-mib", "1"}, Dial: dial, Place: func(i int) site.Place {
-		return site.Place{Host: l.hosts[i].Address, Prefix: l.disks[i].prefix(l.hosts[i])}
-	}})
+	l.site, err = site.Start(t.Context(), site.Config{
+		Bin:   bin,
+		Dir:   dir,
+		Nodes: 3,
+		Args:  []string{"--raft-multiplier", "1", "--raft-snapshot-mib", "1"},
+		Dial:  dial,
+		Place: func(i int) site.Place {
+			return site.Place{Host: l.hosts[i].Address, Prefix: l.disks[i].prefix(l.hosts[i])}
+		},
+	})
 	if err != nil {
 		t.Fatal(err)
 	}
@@ -146,7 +156,8 @@ func newDisk(t *testing.T, dir, group string) *disk {
 	}
 	t.Cleanup(func() { _ = unix.Unmount(dir, unix.MNT_DETACH) })
 	var st unix.Stat_t
-	if err := errors.Join(os.Remove(filepath.Join(dir, "lost+found")), os.Chmod(dir, 0o700), unix.Stat(dir, &st)); err != nil {
+	if err := errors.Join(os.Remove(filepath.Join(dir, "lost+found")),
+		os.Chmod(dir, 0o700), unix.Stat(dir, &st)); err != nil {
 		t.Fatal(err)
 	}
 	d.device = fmt.Sprintf("%d:%d", unix.Major(st.Dev), unix.Minor(st.Dev))
@@ -164,12 +175,14 @@ func newDisk(t *testing.T, dir, group string) *disk {
 // limitWrites slows down.
 func (d *disk) prefix(h *guest.Host) []string {
 	script := "echo $$ > " + d.group + `/cgroup.procs && exec "$@"`
-	return []string{"sh", "-c", script, "sh", "ip", "netns", "exec", h.Name} // the namespace has another /sys, so enter the group first
+	// The namespace has another /sys, so enter the group first.
+	return []string{"sh", "-c", script, "sh", "ip", "netns", "exec", h.Name}
 }
 
 // limitWrites limits the writes per second to the disk's device; 0 removes the limit.
 func (d *disk) limitWrites(writes int) error {
-	return os.WriteFile(filepath.Join(d.group, "blkio.throttle.write_iops_device"), fmt.Appendf(nil, "%s %d\n", d.device, writes), 0o200)
+	return os.WriteFile(filepath.Join(d.group, "blkio.throttle.write_iops_device"),
+		fmt.Appendf(nil, "%s %d\n", d.device, writes), 0o200)
 }
 
 // fill uses up the free space of the disk.
@@ -256,7 +269,10 @@ backend leader
 		l.t.Fatal(err)
 	}
 	ended := make(chan struct{})
-	go func() { defer close(ended); _ = cmd.Wait() }()
+	go func() {
+		defer close(ended)
+		_ = cmd.Wait()
+	}()
 	l.t.Cleanup(func() {
 		_ = cmd.Process.Kill()
 		<-ended
@@ -277,7 +293,12 @@ func (l *lab) client(addr string) *client.Client {
 	if err != nil {
 		l.t.Fatal(err)
 	}
-	return l.clientOf(client.Config{URL: "http://" + addr + "/api", User: "admin", Password: strings.TrimSpace(string(pw)), HTTP: l.http})
+	return l.clientOf(client.Config{
+		URL:      "http://" + addr + "/api",
+		User:     "admin",
+		Password: strings.TrimSpace(string(pw)),
+		HTTP:     l.http,
+	})
 }
 
 func (l *lab) clientOf(cfg client.Config) *client.Client {
@@ -351,7 +372,8 @@ func (l *lab) checkLeaderRouting() {
 		return true, nil
 	})
 	l.leaderWrites++
-	l.retryCall(l.client(l.leaderAddr), client.Op{Name: "organizations.create", Body: map[string]string{"name": fmt.Sprint("routed", l.leaderWrites)}}, nil)
+	l.retryCall(l.client(l.leaderAddr),
+		client.Op{Name: "organizations.create", Body: map[string]string{"name": fmt.Sprint("routed", l.leaderWrites)}}, nil)
 }
 
 // retryCall repeats an operation until it succeeds. A conflict counts as success, since an earlier try may have
@@ -408,7 +430,8 @@ func (l *lab) dropPackets(pairs ...[2]int) (heal func() int) {
 func (l *lab) dropShare(percent int, nodes ...int) (heal func() int) {
 	l.t.Helper()
 	for _, i := range nodes {
-		rules := fmt.Sprintf("table inet loss {\n chain i {\n type filter hook input priority 0; policy accept;\n iif eth0 numgen random mod 100 < %d counter drop\n }\n}\n", percent)
+		rules := fmt.Sprintf("table inet loss {\n chain i {\n type filter hook input priority 0; policy accept;\n"+
+			" iif eth0 numgen random mod 100 < %d counter drop\n }\n}\n", percent)
 		l.must(run(l.hosts[i].Command("nft", "-f", "-"), rules))
 	}
 	return func() (lost int) {

@@ -39,7 +39,8 @@ func fileContent(number int64, size int) []byte {
 	return text
 }
 
-// fileOrg returns the organization of the files. In that of the settings, each new application would conflict with their writes.
+// fileOrg returns the organization of the files. In that of the settings, each new application would conflict with
+// their writes.
 func (c *clients) fileOrg() string { return c.org + "-files" }
 
 // upload creates an application with a file, whose content the nodes keep on disk.
@@ -156,7 +157,8 @@ func (l *lab) outrun(c *clients) {
 	})
 }
 
-// killDuringTransfer lets a follower fall behind the log, and kills it or the leader while it receives or loads a snapshot.
+// killDuringTransfer lets a follower fall behind the log, and kills it or the leader while it receives or loads a
+// snapshot.
 func (l *lab) killDuringTransfer(c *clients, sender bool) (end func() int) {
 	_, a, _ := l.leader()
 	start := l.kill(a)
@@ -201,7 +203,8 @@ func (l *lab) damage(c *clients, how func(path string) error) (end func() int) {
 	}
 	return func() int {
 		var token spec.JoinToken
-		l.retryCall(l.client(l.frontAddr), client.Op{Name: "cluster.token", Body: spec.JoinTokenRequest{Expires: "1h"}}, &token)
+		l.retryCall(l.client(l.frontAddr),
+			client.Op{Name: "cluster.token", Body: spec.JoinTokenRequest{Expires: "1h"}}, &token)
 		l.must(os.WriteFile(filepath.Join(filepath.Dir(n.Dir), "join-token"), []byte(token.Token), 0o600),
 			os.RemoveAll(filepath.Join(l.disks[i].dir, "cluster")), n.Start())
 		l.must(l.site.WaitReady(l.t.Context(), i), l.site.WaitVoters(l.t.Context(), 3))
@@ -231,8 +234,12 @@ func storeFaults() []fault {
 		return list
 	}
 	return append(list,
-		fault{"kill -9 of the receiver of a transfer", func(l *lab, c *clients) func() int { return l.killDuringTransfer(c, false) }},
-		fault{"kill -9 of the sender of a transfer", func(l *lab, c *clients) func() int { return l.killDuringTransfer(c, true) }},
+		fault{"kill -9 of the receiver of a transfer", func(l *lab, c *clients) func() int {
+			return l.killDuringTransfer(c, false)
+		}},
+		fault{"kill -9 of the sender of a transfer", func(l *lab, c *clients) func() int {
+			return l.killDuringTransfer(c, true)
+		}},
 		fault{"stored rows are altered", func(l *lab, c *clients) func() int { return l.damage(c, overwrite) }},
 		fault{"stored rows are truncated", func(l *lab, c *clients) func() int {
 			return l.damage(c, func(path string) error { return os.Truncate(path, 100) })

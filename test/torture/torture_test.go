@@ -100,8 +100,10 @@ func (l *lab) inject(c *clients, f fault, hold time.Duration) {
 	lost, acked := c.countLost()
 	c.checkFiles(recentFiles)
 	terms := l.term() - term
-	l.t.Logf("%-40s %4.1f s; longest without a write %5d ms, after its end %5d ms, all ready %5d ms; %d terms; effect %d; %d acknowledged, %d lost",
-		f.name, healed.Sub(start).Seconds(), silent.Milliseconds(), write.Milliseconds(), ready.Milliseconds(), terms, effect, acked, lost)
+	l.t.Logf("%-40s %4.1f s; longest without a write %5d ms, after its end %5d ms, all ready %5d ms; %d terms; "+
+		"effect %d; %d acknowledged, %d lost",
+		f.name, healed.Sub(start).Seconds(), silent.Milliseconds(), write.Milliseconds(),
+		ready.Milliseconds(), terms, effect, acked, lost)
 	if effect == 0 {
 		l.t.Errorf("%s had no effect, so nothing was tested", f.name)
 	}

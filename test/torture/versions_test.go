@@ -31,7 +31,8 @@ import (
 func build(t *testing.T, version, tags string) string {
 	t.Helper()
 	dir := t.TempDir()
-	cmd := exec.Command("go", "build", "-trimpath", "-tags", tags, "-ldflags", "-s -w -X main.version="+version, "-o", dir, "./cmd/muster")
+	cmd := exec.Command("go", "build", "-trimpath", "-tags", tags, "-ldflags",
+		"-s -w -X main.version="+version, "-o", dir, "./cmd/muster")
 	cmd.Dir = filepath.Join("..", "..")
 	cmd.Env = append(os.Environ(), "CGO_ENABLED=0")
 	if out, err := cmd.CombinedOutput(); err != nil {
@@ -81,11 +82,19 @@ func newUpgrade(t *testing.T, tags string) *upgrade {
 		}
 		return nil, err
 	}
-	u.http = &http.Client{Timeout: time.Minute, Transport: &http.Transport{DialContext: dial, MaxIdleConnsPerHost: 64, IdleConnTimeout: time.Minute}}
+	u.http = &http.Client{
+		Timeout:   time.Minute,
+		Transport: &http.Transport{DialContext: dial, MaxIdleConnsPerHost: 64, IdleConnTimeout: time.Minute},
+	}
 	var err error
-	u.site, err = site.Start(t.Context(), site.Config{Dir: t.TempDir(), Nodes: 3, Dial: dial, Place: func(i int) site.Place {
-		return site.Place{Bin: u.bins[i]}
-	}})
+	u.site, err = site.Start(t.Context(), site.Config{
+		Dir:   t.TempDir(),
+		Nodes: 3,
+		Dial:  dial,
+		Place: func(i int) site.Place {
+			return site.Place{Bin: u.bins[i]}
+		},
+	})
 	if err != nil {
 		t.Fatal(err)
 	}
@@ -126,7 +135,8 @@ func (u *upgrade) makeLeader(i int) {
 		if l, _, _ := u.leader(); l == i {
 			return true, nil
 		}
-		return false, u.client(u.frontAddr).Call(ctx, client.Op{Name: "cluster.transfer", Body: spec.LeaderRequest{To: name}}, nil)
+		return false, u.client(u.frontAddr).Call(ctx,
+			client.Op{Name: "cluster.transfer", Body: spec.LeaderRequest{To: name}}, nil)
 	})
 }
 
@@ -203,8 +213,8 @@ func (u *upgrade) downgrade(c *clients) {
 	u.must(u.node(2).Start())
 }
 
-// TestVersionsOfOneSchemaReplaceEachOther upgrades the nodes one after the other while clients read and write, and takes one back.
-// Then that node finds a data directory in a format of the future.
+// TestVersionsOfOneSchemaReplaceEachOther upgrades the nodes one after the other while clients read and write, and
+// takes one back. Then that node finds a data directory in a format of the future.
 func TestVersionsOfOneSchemaReplaceEachOther(t *testing.T) {
 	u := newUpgrade(t, "nomsgpack")
 	c := newClients(u.lab, "upgrade")
@@ -240,11 +250,13 @@ func TestVersionsOfOneSchemaReplaceEachOther(t *testing.T) {
 
 func (u *upgrade) refuseUnknownFormat(n *site.Node) {
 	dir := filepath.Join(n.Dir, "data")
-	u.must(n.Stop(), os.WriteFile(filepath.Join(dir, "cluster", "node.json"), []byte(`{"schema": 99, "version": "7.1.0", "node": {"name": "n3"}}`), 0o600))
+	u.must(n.Stop(), os.WriteFile(filepath.Join(dir, "cluster", "node.json"),
+		[]byte(`{"schema": 99, "version": "7.1.0", "node": {"name": "n3"}}`), 0o600))
 	before := u.digests(dir)
 	u.must(n.Start())
 	u.waitFor("the node to end", func(context.Context) (bool, error) { return !n.Running(), nil })
-	if !strings.Contains(n.Tail(), "has schema 99, and this software supports schemas up to 1: start version 7.1.0 or later") {
+	if !strings.Contains(n.Tail(),
+		"has schema 99, and this software supports schemas up to 1: start version 7.1.0 or later") {
 		u.t.Errorf("the node ended without naming the version that it needs:\n%s", n.Tail())
 	}
 	if after := u.digests(dir); !maps.Equal(before, after) {

@@ -22,7 +22,8 @@ func TestFleetScreensAreAccessibleAndTheirCommandsWork(t *testing.T) {
 		.observe(announcement, { subtree: true, childList: true, characterData: true }))`)
 	m.edit("web1")
 	m.block("web2")
-	rollout := decodeAs[struct{ ID string }](t, m.Do("POST", "{O}/rollouts/_start", `{"q": "name:web2", "action": "reapply"}`))
+	rollout := decodeAs[struct{ ID string }](t,
+		m.Do("POST", "{O}/rollouts/_start", `{"q": "name:web2", "action": "reapply"}`))
 
 	const host = "/hosts/Production/web1/"
 	for _, screen := range [][2]string{
@@ -98,7 +99,13 @@ func runShownCommand(p *Page, more string) {
 	s := p.server
 	must(p.t, os.WriteFile(home+"/password", []byte(s.Password), 0o600))
 	shell := exec.Command("sh", "-c", line)
-	shell.Env = []string{"PATH=" + lab.Bin(p.t), "HOME=" + home, "MUSTER_API=" + s.URL + "/api", "MUSTER_USER=" + s.User, "MUSTER_PASSWORD_FILE=" + home + "/password"}
+	shell.Env = []string{
+		"PATH=" + lab.Bin(p.t),
+		"HOME=" + home,
+		"MUSTER_API=" + s.URL + "/api",
+		"MUSTER_USER=" + s.User,
+		"MUSTER_PASSWORD_FILE=" + home + "/password",
+	}
 	if out, err := shell.CombinedOutput(); err != nil {
 		p.t.Errorf("%s: %v\n%s", line, err, out)
 	}

@@ -58,7 +58,8 @@ func TestPeopleAreInvitedAndMovedBetweenGroups(t *testing.T) {
 	submit(p)
 	p.Click("guest in users, Production")
 	submit(p)
-	if strings.Contains(s.Do("GET", "{E}/groups/users", nil), "guest") || !strings.Contains(s.Do("GET", "{E}/groups/readonly", nil), "guest") {
+	if strings.Contains(s.Do("GET", "{E}/groups/users", nil), "guest") ||
+		!strings.Contains(s.Do("GET", "{E}/groups/readonly", nil), "guest") {
 		t.Errorf("groups: %s", s.Do("GET", "{O}/groups/tree", nil))
 	}
 	inspect(p, "people")
@@ -179,8 +180,11 @@ func TestSiteIsAdministeredInTheBrowser(t *testing.T) {
 	if err := os.WriteFile(credentials, []byte("aws_access_key_id = a\naws_secret_access_key = b\n"), 0o600); err != nil {
 		t.Fatal(err)
 	}
-	s, nodes := lab.Site(t, site.Config{Nodes: 3, Args: []string{"--open-registration", "--webhook-allow", "127.0.0.0/8",
-		"--backup-url", "http://127.0.0.1:1/nobody-listens", "--backup-credentials-file", credentials}})
+	s, nodes := lab.Site(t, site.Config{
+		Nodes: 3,
+		Args: []string{"--open-registration", "--webhook-allow", "127.0.0.0/8",
+			"--backup-url", "http://127.0.0.1:1/nobody-listens", "--backup-credentials-file", credentials},
+	})
 	s.CreateOrganization("acme")
 	register(s, nodes)
 	p := s.Open("/users")
@@ -212,7 +216,8 @@ func TestSiteIsAdministeredInTheBrowser(t *testing.T) {
 	p.Click("Save snapshot")
 	p.See("can only be restored with the cluster's keys")
 	submit(p)
-	p.See("Snapshots on n", "Backups in S3", "No backup yet", "The backup to S3 failed at", "connection refused", "n2: info")
+	p.See("Snapshots on n", "Backups in S3", "No backup yet",
+		"The backup to S3 failed at", "connection refused", "n2: info")
 	p.Click("Change level")
 	submit(p)
 	p.See("n1: debug, until", "n2: debug, until", "n3: debug, until")

@@ -56,8 +56,8 @@ func startMachines(s *Server, hosts ...string) *machineSet {
 	return m
 }
 
-// quietDir returns a directory in memory, if there is one. Agents wait for the disk at each step, and watch the directories above their files,
-// so each would wake for all that other tests do in the usual temporary directory.
+// quietDir returns a directory in memory, if there is one. Agents wait for the disk at each step, and watch the
+// directories above their files, so each would wake for all that other tests do in the usual temporary directory.
 func quietDir(t testing.TB) string {
 	dir, err := os.MkdirTemp("/dev/shm", "muster-machines")
 	if err != nil {
@@ -76,10 +76,16 @@ func (m *machineSet) enroll(environment string, hosts ...string) {
 // enrollWith is enroll with the request for the token.
 func (m *machineSet) enrollWith(request, environment string, hosts ...string) {
 	m.t.Helper()
-	token := decodeAs[struct{ Token, Line string }](m.t, m.Do("POST", "{O}/environments/"+environment+"/enrolltokens/", request))
+	token := decodeAs[struct{ Token, Line string }](m.t,
+		m.Do("POST", "{O}/environments/"+environment+"/enrolltokens/", request))
 	if m.driver == nil {
 		bus := regexp.MustCompile(`amqps://[\w.:]+`).FindAllString(token.Line, -1)
-		driver, err := simulate.New(simulate.Options{Dir: m.dir, URLs: bus, Log: slog.New(slog.DiscardHandler), Version: "dev"})
+		driver, err := simulate.New(simulate.Options{
+			Dir:     m.dir,
+			URLs:    bus,
+			Log:     slog.New(slog.DiscardHandler),
+			Version: "dev",
+		})
 		must(m.t, err)
 		m.driver = driver
 		m.t.Cleanup(driver.Close)
@@ -176,11 +182,13 @@ func decodeAs[T any](t testing.TB, text string) (value T) {
 // waitText waits until the elements that a selector finds have exactly this text, joined by "|".
 func waitText(p *Page, selector, want string) {
 	p.t.Helper()
-	p.Wait(call(`((selector, want) => [...document.querySelectorAll(selector)].map((e) => e.innerText.replace(/\s+/g, " ").trim()).join("|") === want)`, selector, want))
+	p.Wait(call(
+		`((selector, want) => [...document.querySelectorAll(selector)].map((e) => e.innerText.replace(/\s+/g, " ").trim()).join("|") === want)`, selector, want))
 }
 
 // waitFocus waits until the focused element matches a selector and contains a string.
 func waitFocus(p *Page, selector, text string) {
 	p.t.Helper()
-	p.Wait(call("document.activeElement.matches", selector) + " && " + call("document.activeElement.innerText.includes", text))
+	p.Wait(call("document.activeElement.matches", selector) + " && " +
+		call("document.activeElement.innerText.includes", text))
 }

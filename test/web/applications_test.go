@@ -37,7 +37,8 @@ func TestSecondEditorSeesBothVersionsAndLosesNothing(t *testing.T) {
 	second.See("Plan: 2 hosts will change")
 	// The second page gets no events, like a hidden tab, so only If-Match can protect the first edit.
 	hide := func(hidden string) {
-		second.Eval(`Object.defineProperty(document, "hidden", {value: ` + hidden + `, configurable: true}).dispatchEvent(new Event("visibilitychange"))`)
+		second.Eval(`Object.defineProperty(document, "hidden", {value: ` + hidden +
+			`, configurable: true}).dispatchEvent(new Event("visibilitychange"))`)
 	}
 	hide("true")
 	second.Settle()

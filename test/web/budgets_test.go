@@ -25,8 +25,8 @@ import (
 // loadedKB is the compressed size of the scripts and style sheets that the page has loaded.
 const loadedKB = `performance.getEntriesByType("resource").filter((r) => /\.(js|css)$/.test(r.name)).reduce((sum, r) => sum + r.encodedBodySize, 0) / 1000`
 
-// BenchmarkBudgets prints what the interface costs with 10,000 hosts, and fails above a budget. Times are processor time of the
-// page's main thread, but for that from commit to pixel.
+// BenchmarkBudgets prints what the interface costs with 10,000 hosts, and fails above a budget. Times are processor
+// time of the page's main thread, but for that from commit to pixel.
 func BenchmarkBudgets(b *testing.B) {
 	var s *Server
 	if dir := os.Getenv("MUSTER_TEST_AGED"); dir != "" {
@@ -53,7 +53,8 @@ func BenchmarkBudgets(b *testing.B) {
 	measureMemory(p)
 }
 
-// startAgedFleet starts the node that make bench-scale ONLY=large KEEP=1 has left in dir. The benchmark adds hosts, so it serves once.
+// startAgedFleet starts the node that make bench-scale ONLY=large KEEP=1 has left in dir. The benchmark adds hosts, so
+// it serves once.
 func startAgedFleet(t testing.TB, dir string) *Server {
 	s, _ := lab.Site(t, site.Config{Nodes: 1, Dir: dir, Args: []string{"--snapshot-every", "0"}})
 	s.Org = "fleet"
@@ -71,10 +72,12 @@ func withinBudget(t testing.TB, what string, value, budget float64, unit string)
 func pageMetric(p *Page, name string) float64 {
 	result, err := chromedp.Call(p.Ctx, performance.GetMetrics, struct{}{})
 	must(p.t, err)
-	return result.Metrics[slices.IndexFunc(result.Metrics, func(m *performance.Metric) bool { return m.Name == name })].Value
+	return result.Metrics[slices.IndexFunc(result.Metrics,
+		func(m *performance.Metric) bool { return m.Name == name })].Value
 }
 
-// painted waits until a condition holds and its frame is drawn. It does not poll, which would count as work of the page.
+// painted waits until a condition holds and its frame is drawn. It does not poll, which would count as work of the
+// page.
 func painted(p *Page, condition string) {
 	p.Eval(`new Promise((resolve) => {
 		const check = () => (` + condition + `) && (observer.disconnect(), requestAnimationFrame(() => setTimeout(resolve)));
@@ -146,7 +149,9 @@ func measureScreens(p *Page) {
 // measureMemory writes settings and labels, which outdate the list, and goes on as soon as the page shows the labels.
 // Without a shared worker the page reads the stream itself, so its heap includes that.
 func measureMemory(p *Page) {
-	_, err := chromedp.Call(p.Ctx, page.AddScriptToEvaluateOnNewDocument, page.AddScriptToEvaluateOnNewDocumentParams{Source: "delete window.SharedWorker"})
+	_, err := chromedp.Call(p.Ctx, page.AddScriptToEvaluateOnNewDocument, page.AddScriptToEvaluateOnNewDocumentParams{
+		Source: "delete window.SharedWorker",
+	})
 	must(p.t, err)
 	p.Go("{O}/hosts")
 	events := countEvents(p.server)
@@ -160,7 +165,8 @@ func measureMemory(p *Page) {
 			}
 			p.server.Do("PUT", "{O}/environments/Events/settings/", map[string]any{"newOrUpdatedSettings": settings})
 		}
-		p.server.Do("POST", "{O}/rollouts/_start", fmt.Sprintf(`{"q": "name:*-000??.*", "action": "label", "labels": {"round": "%d"}}`, round))
+		p.server.Do("POST", "{O}/rollouts/_start",
+			fmt.Sprintf(`{"q": "name:*-000??.*", "action": "label", "labels": {"round": "%d"}}`, round))
 		painted(p, `document.querySelector('[aria-busy=false] [aria-rowcount="101"]')`)
 	}
 	_, err = chromedp.Call(p.Ctx, heapprofiler.CollectGarbage, struct{}{})

@@ -17,7 +17,8 @@ func TestCommandShowsLiveLinesAndGroupsEqualResults(t *testing.T) {
 	p := s.Open("{O}/hosts")
 	p.Click("css:th input")
 	p.Click("Run command")
-	p.Fill("Command", `echo "<b>began-$((6*7))"; until test -e result; do sleep 0.1; done; cat result; grep -q fine result`)
+	p.Fill("Command",
+		`echo "<b>began-$((6*7))"; until test -e result; do sleep 0.1; done; cat result; grep -q fine result`)
 	p.See("Plan: 3 hosts")
 	p.Axe()
 	p.Screenshot("command-dialog")

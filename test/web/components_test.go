@@ -14,7 +14,8 @@ func TestComponentsAndTheirFunctions(t *testing.T) {
 	p.Fill("Shell", "/bin/sh")
 	p.Fill("Unknown type", `{"a": 1.0}`)
 	p.Fill("Several lines", "a\nb")
-	p.See(`"port":1.50`, `"key":"********"`, `"unknown":1,"shell":"/bin/sh"`, `[1,18446744073709551615]`, `"other":{"a":1.0}`, `"motd":"a\nb"`)
+	p.See(`"port":1.50`, `"key":"********"`, `"unknown":1,"shell":"/bin/sh"`,
+		`[1,18446744073709551615]`, `"other":{"a":1.0}`, `"motd":"a\nb"`)
 	p.Axe()
 	p.Screenshots("components")
 
@@ -28,10 +29,12 @@ func TestComponentsAndTheirFunctions(t *testing.T) {
 		{`validate({type: "integer", secret: true}, MASK)`, `[]`},
 		{`fieldKind({type: "array", items: {type: "string"}}, ["a\nb"])`, `json`},
 		{`fieldKind({type: "string"}, {a: 1})`, `json`},
-		{`withoutSecrets(` + accounts + `, [{name: "a", pin: "1"}, {name: "b", pin: MASK}])`, `[{"name":"a"},{"name":"b","pin":"********"}]`},
+		{`withoutSecrets(` + accounts + `, [{name: "a", pin: "1"}, {name: "b", pin: MASK}])`,
+			`[{"name":"a"},{"name":"b","pin":"********"}]`},
 		{`withoutSecrets(` + accounts + `, {$unparsed: "pin"})`, `null`},
 		{`withoutSecrets({...formOf({}), additionalProperties: {secret: true}}, {a: "1"})`, `null`},
-		{`fromYAML(toYAML(parseExact('[3.10,"3.10","0644","true",9007199254740993,null]'))).value`, `[3.10,"3.10","0644","true",9007199254740993,null]`},
+		{`fromYAML(toYAML(parseExact('[3.10,"3.10","0644","true",9007199254740993,null]'))).value`,
+			`[3.10,"3.10","0644","true",9007199254740993,null]`},
 		{`/line 2/.test(fromYAML("a: 1\na: 2").error)`, `true`},
 		{`"error" in fromYAML("&a [*a]")`, `true`},
 		{`merge("x\nb", "a\nb", "y\nb")`, `null`},

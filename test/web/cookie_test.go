@@ -24,7 +24,9 @@ import (
 func TestOtherOriginsCannotUseTheSession(t *testing.T) {
 	t.Parallel()
 	s := lab.Organization(t, "Victim")
-	attacker := httptest.NewServer(http.HandlerFunc(func(w http.ResponseWriter, _ *http.Request) { fmt.Fprint(w, "<html><body>attack") }))
+	attacker := httptest.NewServer(http.HandlerFunc(func(w http.ResponseWriter, _ *http.Request) {
+		fmt.Fprint(w, "<html><body>attack")
+	}))
 	defer attacker.Close()
 	p := s.Open("{O}/settings")
 	wantAbsent(t, "what scripts can read", p.Eval("[document.cookie, localStorage, sessionStorage]"), "eyJ")
@@ -32,8 +34,10 @@ func TestOtherOriginsCannotUseTheSession(t *testing.T) {
 	target := p.Origin + "/api/organizations/Victim/environments/"
 	for _, host := range []string{"attacker.test", "muster.test"} {
 		p.Do(chromedp.Navigate(strings.Replace(attacker.URL, "127.0.0.1", host, 1)))
-		p.Eval(`fetch("` + target + `", {method: "POST", mode: "no-cors", credentials: "include", body: '{"name": "forged"}'}).catch(String)`)
-		wantAbsent(t, "a read from "+host, p.Eval(`fetch("`+target+`", {credentials: "include"}).then((r) => r.text(), String)`), "Production")
+		p.Eval(`fetch("` + target +
+			`", {method: "POST", mode: "no-cors", credentials: "include", body: '{"name": "forged"}'}).catch(String)`)
+		wantAbsent(t, "a read from "+host,
+			p.Eval(`fetch("`+target+`", {credentials: "include"}).then((r) => r.text(), String)`), "Production")
 
 		p.mu.Lock()
 		p.faults = nil
@@ -46,7 +50,8 @@ func TestOtherOriginsCannotUseTheSession(t *testing.T) {
 		})
 
 		p.Eval(call("document.body.insertAdjacentHTML", "beforeend",
-			`<form method="post" enctype="text/plain" action="`+target+`"><input name='{"name": "forged", "description": "' value='"}'></form>`))
+			`<form method="post" enctype="text/plain" action="`+target+
+				`"><input name='{"name": "forged", "description": "' value='"}'></form>`))
 		p.Eval("setTimeout(() => document.forms[0].submit(), 100)")
 		p.See("pages of other sites are refused")
 	}
@@ -59,7 +64,8 @@ func TestSignInReplacesAPlantedCookie(t *testing.T) {
 	t.Parallel()
 	s := lab.Organization(t, "Fixation")
 	var planted struct{ Token string }
-	must(t, json.Unmarshal([]byte(s.NewUser("planter", "{O}/groups/readonly").Do("POST", "/account/sessions/", "{}")), &planted))
+	must(t, json.Unmarshal([]byte(s.NewUser("planter", "{O}/groups/readonly").Do("POST", "/account/sessions/", "{}")),
+		&planted))
 	p := s.Browser()
 	p.Go("{O}/settings")
 	p.Fill("User name", s.User)
@@ -68,7 +74,8 @@ func TestSignInReplacesAPlantedCookie(t *testing.T) {
 	p.Click("Sign in")
 	p.See("Add environment")
 	wantAbsent(t, "the cookie", p.Eval("document.cookie"), planted.Token)
-	if who := p.Eval(`fetch("/api/account", {headers: {"` + spec.HeaderJWT + `": "` + planted.Token + `"}}).then((r) => r.json()).then((a) => a.username)`); who != "planter" {
+	if who := p.Eval(`fetch("/api/account", {headers: {"` + spec.HeaderJWT + `": "` + planted.Token +
+		`"}}).then((r) => r.json()).then((a) => a.username)`); who != "planter" {
 		t.Errorf("the planted session is now that of %s", who)
 	}
 }
@@ -87,7 +94,8 @@ func TestAddressesOfDevAndWebSignInOnce(t *testing.T) {
 	p.Go(strings.TrimPrefix(printed.Web, s.URL))
 	p.See("Sign in as " + s.User + "?")
 	p.Axe()
-	if got := p.Eval(`fetch("/api/login").then((response) => response.text())`); strings.Contains(got, "true") || strings.Contains(p.Eval("location.href"), "code") {
+	if got := p.Eval(`fetch("/api/login").then((response) => response.text())`); strings.Contains(got, "true") ||
+		strings.Contains(p.Eval("location.href"), "code") {
 		t.Errorf("before the user has agreed, the page is at %s and the server reports %s", p.Eval("location.href"), got)
 	}
 	p.AgreeToSignIn()
@@ -99,7 +107,8 @@ func TestAddressesOfDevAndWebSignInOnce(t *testing.T) {
 
 	password := filepath.Join(t.TempDir(), "password")
 	must(t, os.WriteFile(password, []byte(s.Password), 0o600))
-	address, err := exec.Command(filepath.Join(lab.Bin(t), "muster"), "web", "--print", "-O", "Dev", "--api", s.URL+"/api", "--user", s.User, "--password-file", password).Output()
+	address, err := exec.Command(filepath.Join(lab.Bin(t), "muster"), "web", "--print", "-O", "Dev",
+		"--api", s.URL+"/api", "--user", s.User, "--password-file", password).Output()
 	must(t, err)
 	other.Go(strings.TrimPrefix(strings.TrimSpace(string(address)), s.URL))
 	other.AgreeToSignIn()

@@ -16,7 +16,8 @@ import (
 	"github.com/muster-hq/muster/internal/poll"
 )
 
-// crawl follows the links from the open page, and calls check on one screen for each path, or with deep for each set of parameters.
+// crawl follows the links from the open page, and calls check on one screen for each path, or with deep for each set of
+// parameters.
 func crawl(p *Page, deep bool, check func(address string)) {
 	p.t.Helper()
 	ids := regexp.MustCompile(`=[^&]*|rollouts/.*|web-\d+`)
@@ -26,7 +27,8 @@ func crawl(p *Page, deep bool, check func(address string)) {
 		p.Visit(queue[0])
 		check(queue[0])
 		var links []string
-		must(p.t, json.Unmarshal([]byte(p.Eval(`[...document.querySelectorAll("a[href]")].map((a) => a.getAttribute("href"))`)), &links))
+		must(p.t, json.Unmarshal(
+			[]byte(p.Eval(`[...document.querySelectorAll("a[href]")].map((a) => a.getAttribute("href"))`)), &links))
 		for _, link := range links {
 			if strings.HasPrefix(strings.ToLower(link), "javascript:") {
 				p.t.Errorf("%s links to %s", queue[0], link)
@@ -82,14 +84,17 @@ func newHostile(t *testing.T) *Server {
 		s.Upload(at(kind+"/*/files/*/content"), hostileText)
 	}
 	s.Upload(at("applications/*/thumb"), `<svg xmlns="http://www.w3.org/2000/svg" onload="alert(4)"/>`)
-	create("environments/*/hosts/", `{NAMED, SETTINGS, "platform": "NAME", "distribution": "NAME", "applications": ["NAME"]}`)
+	create("environments/*/hosts/",
+		`{NAMED, SETTINGS, "platform": "NAME", "distribution": "NAME", "applications": ["NAME"]}`)
 	create("environments/*/hosts/*/instance/", `{}`)
 	create("hostgroups/", `{NAMED, SETTINGS, "hosts": [{"environment": "NAME", "host": "NAME"}]}`)
 	create("roles/", `{NAMED, SETTINGS, "q": "*", "applications": ["NAME"]}`)
 	create("applicationkeys/", `{NAMED, "method": "TOKEN", "group": "users"}`)
-	create("webhooks/", `{NAMED, "method": "PUT", "protocol": "HTTPS", "serverName": "example.org", "authenticationMethod": "NO_AUTH"}`)
+	create("webhooks/",
+		`{NAMED, "method": "PUT", "protocol": "HTTPS", "serverName": "example.org", "authenticationMethod": "NO_AUTH"}`)
 	create("notifications/", `{"channel": "NAME", "description": "TEXT", "value": "{}"}`)
-	create("jobs/", `{NAMED, "action": "REBUILD_HOST", "cron": "0 0 29 2 *", "input": "organizations/NAME/environments/NAME/hosts/NAME"}`)
+	create("jobs/",
+		`{NAMED, "action": "REBUILD_HOST", "cron": "0 0 29 2 *", "input": "organizations/NAME/environments/NAME/hosts/NAME"}`)
 	s.WaitFor("{O}/hosts/?q=state:in-sync", `"total":1`)
 	must(t, filepath.WalkDir(filepath.Join(s.Dir, "machines"), func(path string, _ fs.DirEntry, _ error) error {
 		if strings.HasSuffix(path, "/etc/"+hostileName) {
@@ -109,7 +114,8 @@ func TestHostileTextIsShownAsText(t *testing.T) {
 	p := newHostile(t).Open("/account")
 	var visited, withText []string
 	check := func(address string) {
-		if found := p.Eval(`document.querySelector("body script, [onerror], img.thumbnail")?.outerHTML ?? probe.refusals.splice(0).join()`); found != "" {
+		if found := p.Eval(
+			`document.querySelector("body script, [onerror], img.thumbnail")?.outerHTML ?? probe.refusals.splice(0).join()`); found != "" {
 			t.Errorf("%s: %s", address, found)
 		}
 		p.See(hostileName)
@@ -157,14 +163,19 @@ func TestAuditorAndReaderSeeNoSecretAndNothingRefused(t *testing.T) {
 			t.Parallel()
 			p := newShop(t, "Seen by "+group).NewUser("in-"+group, "{O}/groups/"+group).Open("{O}")
 			check := func(address string) {
-				wantAbsent(t, address, p.Text()+p.Eval(`[document.body.outerHTML, ...[...document.querySelectorAll("input")].map((i) => i.value)]`), shopSecret)
+				wantAbsent(t, address, p.Text()+
+					p.Eval(`[document.body.outerHTML, ...[...document.querySelectorAll("input")].map((i) => i.value)]`), shopSecret)
 				buttons := `[...document.querySelectorAll("main :is(button, .btn)")].map((b) => b.innerText.trim()).filter((b) => /^(` + refused + `)\b/.test(b))`
 				if found := p.Eval(`[...` + buttons + `, ...probe.refusals.splice(0)].join()`); found != "" {
 					t.Errorf("%s: %s", address, found)
 				}
 			}
 			crawl(p, false, check)
-			for address, text := range map[string]string{shopHost + "/settings?of=applications:web&key=tls_key": "string, secret", "{O}/applications/web?file=key": "********", "{O}/people": "in-" + group} {
+			for address, text := range map[string]string{
+				shopHost + "/settings?of=applications:web&key=tls_key": "string, secret",
+				"{O}/applications/web?file=key":                        "********",
+				"{O}/people":                                           "in-" + group,
+			} {
 				p.Visit(address)
 				p.See(text)
 				check(address)
@@ -177,9 +188,11 @@ func TestUserOfOneEnvironmentSeesNothingOfOthers(t *testing.T) {
 	t.Parallel()
 	s := newShop(t, "Walled")
 	const other = "{O}/environments/forbidden"
-	s.Do("POST", "{O}/environments/", `{"name": "forbidden", "settings": [{"key": "port", "value": 1}, {"key": "tls_key", "value": "k"}]}`)
+	s.Do("POST", "{O}/environments/",
+		`{"name": "forbidden", "settings": [{"key": "port", "value": 1}, {"key": "tls_key", "value": "k"}]}`)
 	s.Do("POST", "{O}/settings/", `{"key": "forbidden_key", "value": "forbidden value"}`)
-	s.Do("POST", other+"/hosts/", `{"name": "forbidden-1", "platform": "lab", "distribution": "debian", "applications": ["web"]}`)
+	s.Do("POST", other+"/hosts/",
+		`{"name": "forbidden-1", "platform": "lab", "distribution": "debian", "applications": ["web"]}`)
 	s.Do("POST", other+"/hosts/forbidden-1/instance/", "{}")
 	p := s.NewUser("walled", "{E}/groups/users").Open("{O}")
 	// Each answer is searched, not only what the screens show of it.
@@ -198,7 +211,10 @@ func TestUserOfOneEnvironmentSeesNothingOfOthers(t *testing.T) {
 }
 
 func TestCheckOfCommandsSeesFaults(t *testing.T) {
-	for _, line := range []string{"muster host", "muster host fly", "muster host show", "muster host show a b", "muster host show a --fly", "muster host show 'a"} {
+	for _, line := range []string{
+		"muster host", "muster host fly", "muster host show", "muster host show a b",
+		"muster host show a --fly", "muster host show 'a",
+	} {
 		if lab.commandFault(t, line) == "" {
 			t.Errorf("%s passes", line)
 		}

@@ -20,7 +20,8 @@ func TestEntryIsEditedWithTheFormOfItsSchema(t *testing.T) {
 	p.See("target: releases/9443")
 	p.Click("Advanced")
 	p.Fill("Drift", "Enforce")
-	p.Wait(call("probe.prepare", "Risky", "Yes, with timeout and check")) // unlike Fill, it allows the field to be replaced
+	// unlike Fill, it allows the field to be replaced
+	p.Wait(call("probe.prepare", "Risky", "Yes, with timeout and check"))
 	p.Fill("Timeout", "90")
 	p.Axe()
 	p.Screenshot("entry-form")

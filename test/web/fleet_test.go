@@ -237,7 +237,11 @@ func TestKeyboardAloneRepairsHostAndReturnsToItsRow(t *testing.T) {
 func typeKeys(p *Page, letters string) {
 	p.t.Helper()
 	for _, letter := range strings.Split(letters, "") {
-		_, err := chromedp.Call(p.Ctx, input.DispatchKeyEvent, input.DispatchKeyEventParams{Type: "keyDown", Key: letter, Text: letter})
+		_, err := chromedp.Call(p.Ctx, input.DispatchKeyEvent, input.DispatchKeyEventParams{
+			Type: "keyDown",
+			Key:  letter,
+			Text: letter,
+		})
 		must(p.t, err)
 	}
 }
@@ -281,14 +285,17 @@ func TestRolloutStopsAtCanaryAndIsReverted(t *testing.T) {
 	}
 	m.power(drivers.Start, "web2")
 	waitText(p, ".head .status, .progress .status", "Stopped|1 failed|2 pending")
-	p.Tab("{O}").See("Open rollouts", "Stopped: the canary failed", "started by admin", "1 drifted (1 also with another status)")
+	p.Tab("{O}").See("Open rollouts", "Stopped: the canary failed", "started by admin",
+		"1 drifted (1 also with another status)")
 
 	m.unblock("web2")
 	p.Click("Revert")
 	submit(p)
 	p.See("View reverted rollout")
 	waitText(p, ".head .status", "Succeeded")
-	if i := slices.IndexFunc(hosts, func(host string) bool { return !strings.Contains(m.read(host), "listen 80;") }); i >= 0 {
+	if i := slices.IndexFunc(hosts, func(host string) bool {
+		return !strings.Contains(m.read(host), "listen 80;")
+	}); i >= 0 {
 		t.Errorf("%s has:\n%s", hosts[i], m.read(hosts[i]))
 	}
 }

@@ -30,7 +30,8 @@ func newProxy(t *testing.T, name string) *Server {
 	s := lab.Organization(t, name)
 	s.Do("POST", "{O}/applications/", proxyApplication)
 	s.Do("POST", "{E}/hosts/", `{"name": "web-01", "applications": ["proxy"]}`)
-	s.Do("POST", "{E}/hosts/", `{"name": "spare", "settings": [{"key": "sites", "value": [{"name": "wiki", "port": 81}]}]}`)
+	s.Do("POST", "{E}/hosts/",
+		`{"name": "spare", "settings": [{"key": "sites", "value": [{"name": "wiki", "port": 81}]}]}`)
 	return s
 }
 
@@ -41,7 +42,8 @@ func TestFormat2IsEditedAsOneDocumentBesideItsResult(t *testing.T) {
 	p.Resize(1440, 2400) // the editor has only the visible lines in the page
 	p.See("Result on web-01", "name: site[blog]", "listen 8081;", "listen ${item.port};")
 	wantAbsent(t, "the page", p.Text(), "default-secret")
-	text := p.Eval(`[...probe.field("Definition").querySelectorAll(".cm-line")].map((line) => line.textContent).join("\n")`)
+	text := p.Eval(
+		`[...probe.field("Definition").querySelectorAll(".cm-line")].map((line) => line.textContent).join("\n")`)
 	p.Fill("Host of the result", "spare")
 	p.See("/etc/nginx/conf.d/wiki.conf")
 
@@ -51,7 +53,8 @@ func TestFormat2IsEditedAsOneDocumentBesideItsResult(t *testing.T) {
 		{"listen ${item.port};", "listen ${item.prot};", "prot"},
 	} {
 		p.Fill("Definition", strings.Replace(text, mistake.from, mistake.to, 1))
-		p.Wait(call(`probe.field("Definition").querySelector(".cm-line:has(.cm-lintRange-error)")?.textContent.includes`, mistake.to))
+		p.Wait(call(`probe.field("Definition").querySelector(".cm-line:has(.cm-lintRange-error)")?.textContent.includes`,
+			mistake.to))
 		p.See(mistake.message)
 	}
 	p.Resize(1440, 900)
@@ -107,13 +110,16 @@ func TestFormsAndHostShowAndKeepTheFieldsOfFormat2(t *testing.T) {
 	p.Screenshot("format2-handlers")
 	p.Click("Parameters")
 	edit(p, "uid", "Description", "Number of the user")
-	for _, kept := range []string{`"each":["nginx"]`, `['git']`, `"uid":"${uid}"`, `"enabled":"${!start}"`, `"when":"${start}"`,
-		`"on":["file://site"]`, `"value":"${base + 1}"`, `"each":"${sites}"`, "$6$hash-of-proxy"} {
+	for _, kept := range []string{
+		`"each":["nginx"]`, `['git']`, `"uid":"${uid}"`, `"enabled":"${!start}"`, `"when":"${start}"`,
+		`"on":["file://site"]`, `"value":"${base + 1}"`, `"each":"${sites}"`, "$6$hash-of-proxy",
+	} {
 		s.WaitFor(app+"?reveal=true", kept)
 	}
 
 	p.Visit("{O}/hosts/Production/web-01/applications")
-	p.See("Packages nginx, curl, git", "/etc/nginx/conf.d/blog.conf", "Commands warm", "Absent /etc/nginx/sites-enabled/default, games")
+	p.See("Packages nginx, curl, git", "/etc/nginx/conf.d/blog.conf", "Commands warm",
+		"Absent /etc/nginx/sites-enabled/default, games")
 	s.Do("POST", "{E}/settings/", `{"key": "tools", "value": ["htop"]}`)
 	p.See("Packages nginx, htop, git")
 }

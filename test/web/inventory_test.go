@@ -21,7 +21,8 @@ import (
 	"github.com/muster-hq/muster/internal/collection/patch"
 )
 
-// fakeMachine has packages in memory, since an agent patches only a whole machine. It learns of a security update with its first refresh.
+// fakeMachine has packages in memory, since an agent patches only a whole machine. It learns of a security update with
+// its first refresh.
 type fakeMachine struct {
 	mu        sync.Mutex
 	kernel    string
@@ -51,7 +52,9 @@ func (m *fakeMachine) Read(_ context.Context, refresh bool) patch.Updates {
 	return doc
 }
 
-func (m *fakeMachine) Upgrade(_ context.Context, wanted []patch.Upgrade, begin func([]patch.Upgrade) error) ([]patch.Upgrade, error) {
+func (m *fakeMachine) Upgrade(
+	_ context.Context, wanted []patch.Upgrade, begin func([]patch.Upgrade) error,
+) ([]patch.Upgrade, error) {
 	m.mu.Lock()
 	defer m.mu.Unlock()
 	for _, u := range wanted {
@@ -90,13 +93,30 @@ func startFakeMachine(s *Server, host, kernel, openssl string) {
 	st, err := agent.OpenState(quietDir(s.t))
 	must(s.t, err)
 	s.t.Cleanup(func() { st.Close() })
-	must(s.t, agent.Enroll(ctx, st, agent.EnrollOptions{Log: log, URLs: bus, Token: token, Name: host, Inventory: m.Facts()}))
-	a, err := agent.Open(agent.Options{Log: log, State: st.Dir, Identity: *st.Identity, Key: st.Key, Version: "dev", Inventory: m, Patcher: m})
+	must(s.t, agent.Enroll(ctx, st, agent.EnrollOptions{
+		Log:       log,
+		URLs:      bus,
+		Token:     token,
+		Name:      host,
+		Inventory: m.Facts(),
+	}))
+	a, err := agent.Open(agent.Options{
+		Log:       log,
+		State:     st.Dir,
+		Identity:  *st.Identity,
+		Key:       st.Key,
+		Version:   "dev",
+		Inventory: m,
+		Patcher:   m,
+	})
 	must(s.t, err)
 	var wg sync.WaitGroup
 	wg.Go(func() { _ = a.Connect(ctx, st.Dir, bus) }) // the test ends both
 	wg.Go(func() { _ = a.Run(ctx) })
-	s.t.Cleanup(func() { wg.Wait(); a.Close() })
+	s.t.Cleanup(func() {
+		wg.Wait()
+		a.Close()
+	})
 }
 
 func TestUpdatesOfFakeMachinesAreListedAndInstalled(t *testing.T) {

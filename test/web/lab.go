@@ -2,8 +2,8 @@
 
 // Package web tests the web interface in Chromium, against the built server.
 //
-// MUSTER_TEST_BIN names a directory with built programs, which replaces make build. With MUSTER_UI_DIR they serve the interface from that
-// directory. MUSTER_WEB_SHOTS names a directory for screenshots.
+// MUSTER_TEST_BIN names a directory with built programs, which replaces make build. With MUSTER_UI_DIR they serve the
+// interface from that directory. MUSTER_WEB_SHOTS names a directory for screenshots.
 package web
 
 import (
@@ -61,7 +61,9 @@ func (l *Lab) Bin(t testing.TB) string {
 
 // findChromium prefers the build without tabs and toolbars, whose windows cost much less.
 func findChromium() (string, error) {
-	for _, name := range []string{"/usr/lib/chromium/chromium-headless-shell", "chromium", "chromium-browser", "google-chrome"} {
+	for _, name := range []string{
+		"/usr/lib/chromium/chromium-headless-shell", "chromium", "chromium-browser", "google-chrome",
+	} {
 		if path, err := exec.LookPath(name); err == nil {
 			return path, nil
 		}
@@ -75,11 +77,14 @@ func (l *Lab) startBrowser() (context.Context, error) {
 	if err != nil {
 		return nil, err
 	}
-	options := append(chromedp.DefaultExecAllocatorOptions[:], chromedp.ExecPath(path), chromedp.NoSandbox, chromedp.DisableGPU,
-		chromedp.WSURLReadTimeout(2*time.Minute), chromedp.Flag("disable-component-update", true), chromedp.Flag("no-proxy-server", true),
+	options := append(chromedp.DefaultExecAllocatorOptions[:], chromedp.ExecPath(path),
+		chromedp.NoSandbox, chromedp.DisableGPU,
+		chromedp.WSURLReadTimeout(2*time.Minute), chromedp.Flag("disable-component-update", true),
+		chromedp.Flag("no-proxy-server", true),
 		chromedp.Flag("font-render-hinting", "none"), chromedp.Flag("host-resolver-rules", "MAP *.test 127.0.0.1"))
 	allocator, stop := chromedp.NewExecAllocator(context.Background(), options...)
-	ctx, cancel := chromedp.NewContext(allocator, chromedp.WithErrorf(func(string, ...any) {})) // events of newer browsers are no errors
+	// events of newer browsers are no errors
+	ctx, cancel := chromedp.NewContext(allocator, chromedp.WithErrorf(func(string, ...any) {}))
 	l.stopBrowser = func() {
 		cancel()
 		stop()
@@ -106,7 +111,9 @@ func (l *Lab) commandFault(t testing.TB, line string) string {
 	shell.Dir = t.TempDir()
 	shell.Env = []string{"PATH=" + l.Bin(t), "MUSTER_API=http://127.0.0.1:1/api"}
 	out, _ := shell.CombinedOutput() // it always fails; the text says how far it came
-	if regexp.MustCompile(`unknown (command|flag|shorthand)|: see muster .*--help|invalid argument|Usage:\n.*\n.*\[command\]|/bin/sh:`).Match(out) {
+	if regexp.MustCompile(
+		`unknown (command|flag|shorthand)|: see muster .*--help|invalid argument|Usage:\n.*\n.*\[command\]|/bin/sh:`).
+		Match(out) {
 		return string(out)
 	}
 	return ""

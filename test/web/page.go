@@ -31,8 +31,8 @@ import (
 //go:embed probe.js
 var probe string
 
-// Page is a tab. Its test fails on a console error, a violation of the content security policy, a request to another host, or a
-// command line that muster does not understand.
+// Page is a tab. Its test fails on a console error, a violation of the content security policy, a request to another
+// host, or a command line that muster does not understand.
 type Page struct {
 	Ctx    context.Context // for chromedp
 	Origin string          // the server as http://muster.test:PORT, so pages have no secure context
@@ -90,13 +90,16 @@ func (s *Server) newPage(parent context.Context, options ...chromedp.ContextOpti
 	s.t.Helper()
 	p := &Page{t: s.t, server: s, Origin: strings.Replace(s.URL, "127.0.0.1", "muster.test", 1)}
 	p.Allow("Cross-Origin-Opener-Policy header has been ignored") // without TLS
-	ctx, cancel := chromedp.NewContext(parent, append(options, chromedp.WithNewWindow(true), chromedp.WithListener(p.observe))...)
+	ctx, cancel := chromedp.NewContext(parent,
+		append(options, chromedp.WithNewWindow(true), chromedp.WithListener(p.observe))...)
 	p.Ctx = ctx
 	p.Close = sync.OnceFunc(cancel)
 	s.t.Cleanup(p.finish)
-	_, err := chromedp.Call(ctx, page.AddScriptToEvaluateOnNewDocument, page.AddScriptToEvaluateOnNewDocumentParams{Source: probe})
+	_, err := chromedp.Call(ctx, page.AddScriptToEvaluateOnNewDocument,
+		page.AddScriptToEvaluateOnNewDocumentParams{Source: probe})
 	must(s.t, err)
-	_, err = chromedp.Call(ctx, emulation.SetFocusEmulationEnabled, emulation.SetFocusEmulationEnabledParams{Enabled: true})
+	_, err = chromedp.Call(ctx, emulation.SetFocusEmulationEnabled,
+		emulation.SetFocusEmulationEnabledParams{Enabled: true})
 	must(s.t, err)
 	p.Resize(1440, 900)
 	p.Theme("light")
@@ -123,7 +126,8 @@ func (p *Page) observe(event any) {
 		}
 	case *cdplog.EventEntryAdded:
 		// The browser logs each refusal of the API, also those that the page expects and shows.
-		refusal := e.Entry.Source == "network" && strings.Contains(e.Entry.URL, "/api/") && !strings.Contains(e.Entry.Text, "status of 500")
+		refusal := e.Entry.Source == "network" && strings.Contains(e.Entry.URL, "/api/") &&
+			!strings.Contains(e.Entry.Text, "status of 500")
 		if e.Entry.Level == "error" && !refusal {
 			p.faults = append(p.faults, e.Entry.Text+" "+e.Entry.URL)
 		}
@@ -267,14 +271,16 @@ func (p *Page) Gone(text string) {
 	p.Wait("!" + call("probe.text().includes", text))
 }
 
-// Click waits for an enabled control that nothing covers, and clicks it. The name is its text or label, or the beginning of that, or
-// "css:" and a selector. Of several controls the last one counts, so content wins over navigation.
+// Click waits for an enabled control that nothing covers, and clicks it. The name is its text or label, or the
+// beginning of that, or "css:" and a selector. Of several controls the last one counts, so content wins over
+// navigation.
 func (p *Page) Click(name string) {
 	p.t.Helper()
 	p.Wait(call("probe.click", name))
 }
 
-// Fill replaces the text of a field or an editor, or chooses the option of a select. The name is as for Click, or the placeholder.
+// Fill replaces the text of a field or an editor, or chooses the option of a select. The name is as for Click, or the
+// placeholder.
 func (p *Page) Fill(name, text string) {
 	p.t.Helper()
 	p.Wait(call("probe.prepare", name, text))
@@ -305,7 +311,10 @@ func (p *Page) Resize(width, height int64) {
 func (p *Page) Theme(name string) {
 	p.t.Helper()
 	_, err := chromedp.Call(p.Ctx, emulation.SetEmulatedMedia, emulation.SetEmulatedMediaParams{
-		Features: []*emulation.MediaFeature{{Name: "prefers-color-scheme", Value: name}, {Name: "prefers-reduced-motion", Value: "reduce"}},
+		Features: []*emulation.MediaFeature{
+			{Name: "prefers-color-scheme", Value: name},
+			{Name: "prefers-reduced-motion", Value: "reduce"},
+		},
 	})
 	must(p.t, err)
 	p.Eval("new Promise(requestAnimationFrame)")

@@ -23,9 +23,17 @@ func askToJoin(t *testing.T, m *machineSet, name string) (code func() string) {
 	must(t, err)
 	ctx, cancel := context.WithCancel(t.Context())
 	var wg sync.WaitGroup
-	t.Cleanup(func() { cancel(); wg.Wait(); st.Close() })
+	t.Cleanup(func() {
+		cancel()
+		wg.Wait()
+		st.Close()
+	})
 	wg.Go(func() {
-		o := agent.EnrollOptions{Log: slog.New(slog.DiscardHandler), URLs: regexp.MustCompile(`amqps://[\w.:]+`).FindAllString(settings.Line, -1), Name: name}
+		o := agent.EnrollOptions{
+			Log:  slog.New(slog.DiscardHandler),
+			URLs: regexp.MustCompile(`amqps://[\w.:]+`).FindAllString(settings.Line, -1),
+			Name: name,
+		}
 		_ = agent.Discover(ctx, st, o, agent.Discovery{Name: settings.Discover, Trust: settings.Trust}) // the test ends it
 	})
 	return func() string {
@@ -81,7 +89,8 @@ func TestPendingMachinesAreAcceptedInBulkAndRejectedInTheBrowser(t *testing.T) {
 	p.Click("Undo")
 	p.Fill("Code", codes[2])
 	submit(p)
-	if got := decodeAs[spec.Discovery](t, m.Do("GET", "{O}/environments/Production/discovery", "")).Rejected; !slices.Equal(got, codes[3:]) {
+	if got := decodeAs[spec.Discovery](t, m.Do("GET", "{O}/environments/Production/discovery", "")).
+		Rejected; !slices.Equal(got, codes[3:]) {
 		t.Errorf("the rejected machines are %v, want %v", got, codes[3:])
 	}
 }

@@ -22,7 +22,8 @@ func TestUnknownMachineBecomesAHostInTheBrowser(t *testing.T) {
 	service := fmt.Sprintf("127.69.%d.%d:%d", ports[0]>>8, ports[0]&255, ports[0]) // TFTP needs an address of its own
 	s, _ := lab.Site(t, site.Config{Nodes: 1, Args: []string{"--platform-allow", "pxe", "--pxe-listen", service}})
 	s.CreateOrganization("Metal")
-	s.Do("POST", "{O}/platforms/?default=true", `{"name": "rack", "driver": {"className": "com.guardis.cortex.server.driver.PxeDriver"}}`)
+	s.Do("POST", "{O}/platforms/?default=true",
+		`{"name": "rack", "driver": {"className": "com.guardis.cortex.server.driver.PxeDriver"}}`)
 	s.Do("POST", "{O}/distributions/", `{"name": "os"}`)
 	p := s.Open("{O}/platforms/rack/machines")
 	p.See("Boot a machine from the network")
@@ -30,7 +31,8 @@ func TestUnknownMachineBecomesAHostInTheBrowser(t *testing.T) {
 	p.See("dhcp-boot=tag:muster-ipxe,http://" + service)
 
 	const vendor = "<img src=x onerror=alert(1)>"
-	resp, err := http.Get(fmt.Sprintf("http://%s/machine.ipxe?boot=1&mac=52:54:00:ab:cd:01&serial=%x&manufacturer=%x", service, "SN-4711", vendor))
+	resp, err := http.Get(fmt.Sprintf("http://%s/machine.ipxe?boot=1&mac=52:54:00:ab:cd:01&serial=%x&manufacturer=%x",
+		service, "SN-4711", vendor))
 	must(t, err)
 	resp.Body.Close()
 	p.See("52:54:00:ab:cd:01", "Unknown", "SN-4711", vendor)

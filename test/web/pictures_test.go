@@ -9,7 +9,8 @@ import (
 	"github.com/muster-hq/muster/drivers"
 )
 
-// BenchmarkPictures takes the pictures of the documentation. It is a benchmark so that it runs only when it is asked for.
+// BenchmarkPictures takes the pictures of the documentation. It is a benchmark so that it runs only when it is asked
+// for.
 func BenchmarkPictures(b *testing.B) {
 	hosts := numberedHosts("web", 96)
 	m := startMachines(lab.Organization(b, "Acme"), hosts...)

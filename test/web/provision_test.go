@@ -62,7 +62,11 @@ func TestMachineIsProvisionedFromAnEmptyOrganization(t *testing.T) {
 	p.Fill("Name", "golden")
 	submitDialog(p)
 	s.WaitFor("{O}/platforms/hv1/images", "golden") // the driver makes it later, and the tab may read only once
-	for tab, text := range map[string]string{"/hv1/images": "golden", "/hv1/machines": "Production/web-01", "/hv1/files": ">10240</capacity>"} {
+	for tab, text := range map[string]string{
+		"/hv1/images":   "golden",
+		"/hv1/machines": "Production/web-01",
+		"/hv1/files":    ">10240</capacity>",
+	} {
 		p.Visit("{O}/platforms" + tab)
 		p.See(text)
 		p.Axe()
@@ -72,7 +76,8 @@ func TestMachineIsProvisionedFromAnEmptyOrganization(t *testing.T) {
 func TestWindowsHostIsProvisionedWithoutAgent(t *testing.T) {
 	t.Parallel()
 	s := lab.Organization(t, "Office")
-	s.Do("POST", "{O}/platforms/?default=true", `{"name": "hv1", "driver": {"className": "com.guardis.cortex.server.driver.LibvirtDriver"}}`)
+	s.Do("POST", "{O}/platforms/?default=true",
+		`{"name": "hv1", "driver": {"className": "com.guardis.cortex.server.driver.LibvirtDriver"}}`)
 	p := s.Open("{O}/distributions")
 	p.Click("Add distribution")
 	p.Fill("Name", "server")
@@ -177,7 +182,8 @@ func TestGuideLeadsThroughProvisioningToRepairedDrift(t *testing.T) {
 	p.Wait(`[...document.querySelectorAll(".levels")].every((table) => table.scrollWidth < innerWidth)`)
 }
 
-// Simulated machines have no VNC, so a proxy hands the WebSocket to a QEMU, which would send JPEG if the page asked for it.
+// Simulated machines have no VNC, so a proxy hands the WebSocket to a QEMU, which would send JPEG if the page asked for
+// it.
 func TestScreenOfQEMUIsDrawnUnderThePolicy(t *testing.T) {
 	t.Parallel()
 	s := newShop(t, "Screens")
@@ -188,7 +194,8 @@ func TestScreenOfQEMUIsDrawnUnderThePolicy(t *testing.T) {
 	ports, err := freeport.Take("127.0.0.1", 2)
 	must(t, err)
 	vnc := fmt.Sprintf("127.0.0.1:%d", ports[0])
-	qemu := site.NewProcess("qemu", filepath.Join(t.TempDir(), "log"), program, "-S", "-m", "16", "-nodefaults", "-vga", "std",
+	qemu := site.NewProcess("qemu", filepath.Join(t.TempDir(), "log"), program,
+		"-S", "-m", "16", "-nodefaults", "-vga", "std",
 		"-vnc", fmt.Sprintf("127.0.0.1:%d,lossy=on,websocket=%s", ports[1]-5900, vnc))
 	must(t, qemu.Start())
 	t.Cleanup(qemu.Kill)

@@ -39,6 +39,9 @@ func TestMachineGetsAndLosesApplicationWithLabelOfRole(t *testing.T) {
 	p.Screenshot("role-setting")
 
 	m.Do("PUT", "{O}/environments/Production/hosts/web5", `{"labels": {}}`)
-	poll.Until(t, "the removal of the file", func() bool { _, err := os.Stat(m.file("web5")); return os.IsNotExist(err) })
+	poll.Until(t, "the removal of the file", func() bool {
+		_, err := os.Stat(m.file("web5"))
+		return os.IsNotExist(err)
+	})
 	m.waitHosts("state:in-sync -app:web", 1)
 }

@@ -14,7 +14,8 @@ func TestRunWaitsForApprovalAndIsFollowedStepByStep(t *testing.T) {
 	s.Do("POST", "{O}/orchestrations/", `{"name": "upgrade", "query": "*", "applicationsOperations": [
 		{"action": "command", "argv": ["sh", "-c", "echo $0 >>drained", "${_host.name}"]},
 		{"action": "command", "argv": ["sh", "-c", "test -e repaired || ! echo not-$((6*7))"]}]}`)
-	s.Do("POST", "{O}/pipelines/", `{"name": "release", "stages": [{"name": "all", "steps": [{"name": "roll", "orchestration": "upgrade"}]}]}`)
+	s.Do("POST", "{O}/pipelines/",
+		`{"name": "release", "stages": [{"name": "all", "steps": [{"name": "roll", "orchestration": "upgrade"}]}]}`)
 
 	p := s.Open("{O}/rollouts")
 	p.Click("Orchestrations")

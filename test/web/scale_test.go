@@ -96,7 +96,9 @@ func TestListOfTenThousandHostsFiltersAndKeepsItsPlace(t *testing.T) {
 // seededWith counts the seeded hosts whose names contain all words of a query.
 func seededWith(query string) (n int) {
 	for i := range largeFleet {
-		if !slices.ContainsFunc(strings.Fields(query), func(word string) bool { return !strings.Contains(fleetseed.Name(i), word) }) {
+		if !slices.ContainsFunc(strings.Fields(query), func(word string) bool {
+			return !strings.Contains(fleetseed.Name(i), word)
+		}) {
 			n++
 		}
 	}
@@ -115,7 +117,8 @@ func TestChangeOnManyHostsIsRetriedAndSurvivesItsLeader(t *testing.T) {
 	// The last host is off, so the change cannot end before the leader does. The node of the page dies with it.
 	before := s.lastChanges()
 	m.power(drivers.Off, hosts[213])
-	rollout := decodeAs[struct{ ID string }](t, s.Do("POST", "{O}/rollouts/_start?batch=40", `{"q": "*", "action": "set", "key": "port", "value": 8443}`))
+	rollout := decodeAs[struct{ ID string }](t,
+		s.Do("POST", "{O}/rollouts/_start?batch=40", `{"q": "*", "action": "set", "key": "port", "value": 8443}`))
 	p.Visit("{O}/rollouts/" + rollout.ID)
 	p.Wait(`document.querySelector(".grid .succeeded")`)
 	p.Eval(`(window.statuses = [], setInterval(() => statuses.push(document.querySelector(".topbar > [role=status]").innerText), 50))`)

@@ -22,8 +22,8 @@ import (
 	"github.com/muster-hq/muster/test/site"
 )
 
-// Server is an installation, as one user of one test sees it. In paths of the API, {O} is the organization and {E} its environment
-// Production. In paths of pages, {O} is /o/ and the organization.
+// Server is an installation, as one user of one test sees it. In paths of the API, {O} is the organization and {E} its
+// environment Production. In paths of pages, {O} is /o/ and the organization.
 type Server struct {
 	URL            string // without /api
 	User, Password string
@@ -75,7 +75,9 @@ func (l *Lab) startDev(bin string, args ...string) (s *Server, stop func(), err 
 		return nil, func() {}, err
 	}
 	s = &Server{User: "admin", Org: "Dev", Dir: filepath.Join(dir, "data"), lab: l}
-	argv := append([]string{filepath.Join(bin, "muster"), "dev", "--simulate", "--http", "127.0.0.1:0", "--data", s.Dir, "--agent-packages", dir}, args...)
+	argv := append([]string{
+		filepath.Join(bin, "muster"), "dev", "--simulate", "--http", "127.0.0.1:0", "--data", s.Dir, "--agent-packages", dir,
+	}, args...)
 	process := site.NewProcess("dev", filepath.Join(dir, "log"), argv...)
 	stop = func() {
 		process.Kill()
@@ -116,7 +118,8 @@ func (s *Server) CreateOrganization(name string) {
 	s.Do("POST", "{O}/environments/", `{"name": "Production"}`)
 }
 
-// NewUser creates a user as the only member of a group, like {O}/groups/readonly, and returns the server as that user sees it.
+// NewUser creates a user as the only member of a group, like {O}/groups/readonly, and returns the server as that user
+// sees it.
 func (s *Server) NewUser(name, group string) *Server {
 	s.t.Helper()
 	user := *s

@@ -19,7 +19,8 @@ import (
 	"github.com/muster-hq/muster/test/site"
 )
 
-// startAgent runs muster-agent as a host of Production, with more lines of its configuration. It returns the directory that confines it.
+// startAgent runs muster-agent as a host of Production, with more lines of its configuration. It returns the directory
+// that confines it.
 func startAgent(s *Server, host, config string) (root string) {
 	s.t.Helper()
 	dir := s.t.TempDir()
@@ -27,7 +28,8 @@ func startAgent(s *Server, host, config string) (root string) {
 	token := decodeAs[struct{ Token, Line string }](s.t, s.Do("POST", "{E}/enrolltokens/", "{}"))
 	bus := regexp.MustCompile(`amqps://[\w.:]+`).FindString(token.Line)
 	must(s.t, os.WriteFile(filepath.Join(dir, "token"), []byte(token.Token), 0o600))
-	must(s.t, os.WriteFile(filepath.Join(dir, "agent.yaml"), fmt.Appendf(nil, "bus: %s\nname: %s\n%s\n", bus, host, config), 0o600))
+	must(s.t, os.WriteFile(filepath.Join(dir, "agent.yaml"),
+		fmt.Appendf(nil, "bus: %s\nname: %s\n%s\n", bus, host, config), 0o600))
 	process := site.NewProcess(host, filepath.Join(dir, "log"), filepath.Join(s.lab.Bin(s.t), "muster-agent"), "run",
 		"--config", filepath.Join(dir, "agent.yaml"), "--root", root, "--state", filepath.Join(dir, "state"))
 	must(s.t, process.Start())
@@ -51,7 +53,8 @@ func enter(p *Page, line string) {
 	typeKeys(p, line+"\r")
 }
 
-// hostileOutput sets the title and the clipboard, makes a link, asks for reports, and scrolls, tabulates and repeats two billion times.
+// hostileOutput sets the title and the clipboard, makes a link, asks for reports, and scrolls, tabulates and repeats
+// two billion times.
 const hostileOutput = `\033]0;owned\007\033]52;c;b3duZWQ=\007\033]8;;http://evil.test/\007link\033]8;;\007\033[21t\033[8;9999;9999t` +
 	`\033[2000000000S\033[2000000000L\033[2000000000Ix\033[2000000000b<img src=x onerror=alert(1)>\033[38;2;1;200;3m harmless\033[m\n`
 
@@ -108,7 +111,8 @@ func TestTerminalIsRecordedAndPlayed(t *testing.T) {
 
 func checkUnharmed(p *Page) {
 	p.t.Helper()
-	if got := p.Eval(`[document.title.includes("owned"), document.querySelectorAll(".xterm :is(a, img, .xterm-underline-5)").length]`); got != "[false,0]" {
+	if got := p.Eval(
+		`[document.title.includes("owned"), document.querySelectorAll(".xterm :is(a, img, .xterm-underline-5)").length]`); got != "[false,0]" {
 		p.t.Errorf("output has set the title, or made a link or an element: %s", got)
 	}
 }
@@ -117,7 +121,8 @@ func TestTerminalSaysWhyItEndsOrIsRefused(t *testing.T) {
 	t.Parallel()
 	s := lab.Organization(t, "Refused shells")
 	keys := filepath.Join(t.TempDir(), "keys")
-	must(t, os.WriteFile(keys, []byte("ssh-ed25519 AAAAC3NzaC1lZDI1NTE5AAAAIOMqqnkVzrm0SdG6UOoqKLsabgH5C9okWi0dh2l9GKJl\n"), 0o600))
+	must(t, os.WriteFile(keys,
+		[]byte("ssh-ed25519 AAAAC3NzaC1lZDI1NTE5AAAAIOMqqnkVzrm0SdG6UOoqKLsabgH5C9okWi0dh2l9GKJl\n"), 0o600))
 	startAgent(s, "open", "")
 	startAgent(s, "keyed", "session-keys: "+keys)
 	startAgent(s, "closed", "allow: [patch]")
@@ -134,7 +139,8 @@ func TestTerminalSaysWhyItEndsOrIsRefused(t *testing.T) {
 	p.Go("{O}/hosts/Production/closed/updates")
 	p.See("Allows inventory, patch")
 	p.Click("More actions")
-	p.See("Terminal The machine does not allow sessions", "Run command The machine does not allow commands", "Apply configuration The machine does not allow changes")
+	p.See("Terminal The machine does not allow sessions", "Run command The machine does not allow commands",
+		"Apply configuration The machine does not allow changes")
 	p.Screenshot("refused")
 
 	p.Go("{O}/terminal/Production/open")
@@ -161,8 +167,10 @@ func TestTerminalSaysWhyItEndsOrIsRefused(t *testing.T) {
 	}{{s, "http://evil.test", 403}, {auditor, s.URL, 403}, {outsider, s.URL, 404}} {
 		req := &http.Request{Header: http.Header{"Origin": {c.origin}}}
 		req.SetBasicAuth(c.as.User, c.as.Password)
-		address := s.URL + "/api/organizations/" + strings.ReplaceAll(s.Org, " ", "%20") + "/environments/Production/hosts/open/terminal"
-		if _, res, err := websocket.Dial(t.Context(), address, &websocket.DialOptions{HTTPHeader: req.Header}); res == nil || res.StatusCode != c.want {
+		address := s.URL + "/api/organizations/" + strings.ReplaceAll(s.Org, " ", "%20") +
+			"/environments/Production/hosts/open/terminal"
+		if _, res, err := websocket.Dial(t.Context(), address, &websocket.DialOptions{HTTPHeader: req.Header}); res == nil ||
+			res.StatusCode != c.want {
 			t.Errorf("%s from %s: %v, want %d", c.as.User, c.origin, err, c.want)
 		}
 	}

@@ -50,7 +50,8 @@ func TestSettingShowsItsOriginAndIsCheckedBeforeItsPlan(t *testing.T) {
 	p.Click("Replace")
 	p.Fill("Value", "typed-secret")
 	p.See("Plan: 2 hosts will change")
-	wantAbsent(t, "storage or page", p.Eval("[localStorage, sessionStorage, location.href, document.body.textContent]"), "typed-secret")
+	wantAbsent(t, "storage or page",
+		p.Eval("[localStorage, sessionStorage, location.href, document.body.textContent]"), "typed-secret")
 }
 
 func TestSaveOnlyLeavesHostsNotApplied(t *testing.T) {
@@ -124,7 +125,8 @@ func TestErrorOfAStepIsShownOnAHostWithSecrets(t *testing.T) {
 	s := newShop(t, "Failing")
 	s.Do("PUT", "{O}/applications/web", `{"packages": [{"name": "no-such-package"}]}`)
 	s.WaitFor("{O}/hosts/?q=state:failed", `"total":2`)
-	const changes, hidden = "{E}/hosts/web-01/changes/?show_processed=true&obfuscate=true", "may contain secrets" // as the pages ask
+	// As the pages ask.
+	const changes, hidden = "{E}/hosts/web-01/changes/?show_processed=true&obfuscate=true", "may contain secrets"
 	wantAbsent(t, changes, s.Do("GET", changes, nil), hidden)
 	s.NewUser("onlooker", "{O}/groups/auditors").WaitFor(changes, hidden)
 }

@@ -40,11 +40,13 @@ const shopApplication = `{"name": "web", "description": "nginx in front of the s
 		{"name": "TLS key", "key": "tls_key", "schema": {"type": "string", "secret": true}}],
 	"handlers": [{"name": "restart", "on": ["port"], "do": [{"action": "update", "resource": "file://site"}, {"action": "restart", "resource": "service://nginx"}]}]}`
 
-// newShop returns an organization with the application web on the running hosts web-01 and web-02, and settings on all levels.
+// newShop returns an organization with the application web on the running hosts web-01 and web-02, and settings on all
+// levels.
 func newShop(t *testing.T, name string) *Server {
 	t.Helper()
 	s := lab.Organization(t, name)
-	s.Do("POST", "{O}/platforms/", `{"name": "lab", "driver": {"className": "com.guardis.cortex.server.driver.LibvirtDriver"}}`)
+	s.Do("POST", "{O}/platforms/",
+		`{"name": "lab", "driver": {"className": "com.guardis.cortex.server.driver.LibvirtDriver"}}`)
 	s.Do("POST", "{O}/distributions/", `{"name": "debian"}`)
 	s.Do("POST", "{O}/applications/", shopApplication)
 	s.Upload(shopFile, shopTemplate)
@@ -55,7 +57,8 @@ func newShop(t *testing.T, name string) *Server {
 	s.Do("POST", "{E}/settings/", `{"key": "upstreams", "value": ["10.0.1.11", "10.0.1.12"]}`)
 	s.Do("POST", "{E}/settings/", `{"key": "tls_key", "value": "`+shopSecret+`"}`)
 	for _, host := range []string{"web-01", "web-02"} {
-		s.Do("POST", "{E}/hosts/", `{"name": "`+host+`", "platform": "lab", "distribution": "debian", "applications": ["web"]}`)
+		s.Do("POST", "{E}/hosts/",
+			`{"name": "`+host+`", "platform": "lab", "distribution": "debian", "applications": ["web"]}`)
 	}
 	s.Do("PUT", "{E}/hosts/web-01/settings/", `{"newOrUpdatedSettings": [{"key": "port", "value": 9443}]}`)
 	s.Do("POST", "{E}/hosts/web-01/applications/web/settings/", `{"key": "log_level", "value": "debug"}`)

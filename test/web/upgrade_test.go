@@ -20,7 +20,8 @@ func otherBuild(t *testing.T, program string) string {
 	content, err := os.ReadFile(program)
 	must(t, err)
 	other := filepath.Join(t.TempDir(), "muster")
-	must(t, os.WriteFile(other, bytes.ReplaceAll(content, []byte("keeps your drafts."), []byte("keeps your drafts!")), 0o755))
+	must(t, os.WriteFile(other,
+		bytes.ReplaceAll(content, []byte("keeps your drafts."), []byte("keeps your drafts!")), 0o755))
 	return other
 }
 
@@ -64,7 +65,10 @@ func TestRollingUpgradeKeepsPositionAndDraft(t *testing.T) {
 	next := otherBuild(t, old)
 	installed := filepath.Join(t.TempDir(), "muster")
 	must(t, os.Symlink(old, installed))
-	s, nodes := lab.Site(t, site.Config{Args: []string{"--ui-dir="}, Place: func(int) site.Place { return site.Place{Bin: filepath.Dir(installed)} }})
+	s, nodes := lab.Site(t, site.Config{
+		Args:  []string{"--ui-dir="},
+		Place: func(int) site.Place { return site.Place{Bin: filepath.Dir(installed)} },
+	})
 	must(t, nodes.WaitVoters(t.Context(), 3))
 	s.URL = startBalancer(t, nodes)
 	s.CreateOrganization("Upgraded")
@@ -72,7 +76,8 @@ func TestRollingUpgradeKeepsPositionAndDraft(t *testing.T) {
 	must(t, os.Remove(installed))
 	must(t, os.Symlink(next, installed))
 
-	// One user types all the time and reloads while the versions are mixed. The other needs a new screen when the old version is gone.
+	// One user types all the time and reloads while the versions are mixed. The other needs a new screen when the old
+	// version is gone.
 	busy := s.Open("{O}/applications/web/files?file=key")
 	idle := s.Open("{O}/applications/web/files?file=key")
 	for _, p := range []*Page{busy, idle} {
@@ -94,7 +99,8 @@ func TestRollingUpgradeKeepsPositionAndDraft(t *testing.T) {
 	idle.Eval(`addEventListener("pagehide", () => (sessionStorage.lastText = probe.text()))`)
 	idle.Click("Handlers")
 	idle.See("When port changes")
-	idle.Wait(`sessionStorage.lastText.includes("Being updated") && !` + call("document.body.dataset.main.includes", oldVersion))
+	idle.Wait(`sessionStorage.lastText.includes("Being updated") && !` +
+		call("document.body.dataset.main.includes", oldVersion))
 	idle.Go("{O}/applications/web/files?file=key")
 	idle.See("my draft")
 	busy.Click("Save and apply")

@@ -44,7 +44,8 @@ func TestDraftHasOnlyEditedFieldsAndEndsWithSignOut(t *testing.T) {
 func TestEditAfterThePlanIsRefusedAndItsNewPlanIsShown(t *testing.T) {
 	t.Parallel()
 	m := startMachines(lab.Organization(t, "Bound plan"), "web1")
-	m.Do("POST", "{O}/applications/", `{"name": "note", "format": 2, "files": [{"name": "note", "path": "/etc/note", "content": "reviewed"}]}`)
+	m.Do("POST", "{O}/applications/",
+		`{"name": "note", "format": 2, "files": [{"name": "note", "path": "/etc/note", "content": "reviewed"}]}`)
 	p := m.Open("{O}/hosts/Production/web1")
 	p.Click("Install application")
 	p.Fill("Application", "note")

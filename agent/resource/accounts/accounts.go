@@ -23,7 +23,8 @@ func Provider(confined bool) resource.Provider {
 	return p
 }
 
-// OnlyBusyBox reports whether the machine has the tools of BusyBox and lacks the shadow tools. It returns an error if it has neither.
+// OnlyBusyBox reports whether the machine has the tools of BusyBox and lacks the shadow tools. It returns an error if
+// it has neither.
 func OnlyBusyBox() (bool, error) {
 	p, err := detect()
 	return p.Name == "busybox", err
@@ -31,7 +32,8 @@ func OnlyBusyBox() (bool, error) {
 
 // NeedsShadow returns the error for a change that BusyBox cannot make.
 func NeedsShadow(change string) error {
-	return fmt.Errorf("BusyBox cannot %s; install the package shadow (apk add shadow), or declare it in an application that is installed first", change)
+	return fmt.Errorf("BusyBox cannot %s; install the package shadow (apk add shadow), or declare it in an application "+
+		"that is installed first", change)
 }
 
 func detect() (resource.Provider, error) {
@@ -45,7 +47,8 @@ func detect() (resource.Provider, error) {
 		return resource.Provider{}, err
 	}
 	if !os.SameFile(adduser, busybox) {
-		return resource.Provider{}, errors.New("this machine has neither useradd nor the adduser of BusyBox; install the package passwd, shadow-utils or shadow")
+		return resource.Provider{}, errors.New(
+			"this machine has neither useradd nor the adduser of BusyBox; install the package passwd, shadow-utils or shadow")
 	}
 	return resource.Provider{Name: "busybox", Reason: "useradd is not installed, and adduser is BusyBox"}, nil
 }

@@ -35,8 +35,8 @@ func apply(t *testing.T, c resource.Collection, id, want, text string) {
 	}
 }
 
-// TestBusyBox tests the choice and the refusals. Debian builds BusyBox without adduser, so the rest runs only if MUSTER_TEST_BUSYBOX
-// names one that has it.
+// TestBusyBox tests the choice and the refusals. Debian builds BusyBox without adduser, so the rest runs only if
+// MUSTER_TEST_BUSYBOX names one that has it.
 func TestBusyBox(t *testing.T) {
 	if !guest.Inside() {
 		g := guest.Boot(t, guest.Options{Init: guest.OpenRC})
@@ -66,10 +66,19 @@ func TestBusyBox(t *testing.T) {
 		return
 	}
 	snapshot := func(t *testing.T) string { return shell(t, "cat /etc/passwd /etc/group; cut -d: -f1,2 /etc/shadow") }
-	resourcetest.Run(t, g, resourcetest.Case{ID: "team", Want: `{"gid":4000}`, Absent: `{"ensure":"absent"}`, Snapshot: snapshot})
+	resourcetest.Run(t, g, resourcetest.Case{
+		ID:       "team",
+		Want:     `{"gid":4000}`,
+		Absent:   `{"ensure":"absent"}`,
+		Snapshot: snapshot,
+	})
 	resourcetest.Run(t, u, resourcetest.Case{
-		ID: "web", Want: `{"uid":4001,"home":"/srv/a/web","shell":"/bin/sh","gecos":"-x","groups":["adm","mail"],"passwordHash":"$6$a$b"}`,
-		Other: `{"groups":["mail","news"],"passwordHash":"$6$a$c"}`, Absent: `{"ensure":"absent"}`, Snapshot: snapshot, Slow: true,
+		ID:       "web",
+		Want:     `{"uid":4001,"home":"/srv/a/web","shell":"/bin/sh","gecos":"-x","groups":["adm","mail"],"passwordHash":"$6$a$b"}`,
+		Other:    `{"groups":["mail","news"],"passwordHash":"$6$a$c"}`,
+		Absent:   `{"ensure":"absent"}`,
+		Snapshot: snapshot,
+		Slow:     true,
 	})
 	apply(t, u, "service", `{"system":true}`, "")
 	apply(t, u, "visitor", `{"home":"/opt","group":"8"}`, "")

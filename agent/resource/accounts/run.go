@@ -26,7 +26,8 @@ type Runner interface {
 func Run(ctx context.Context, m Runner, stdin []byte, argv ...string) error {
 	deadline := time.Now().Add(lockTimeout)
 	for wasFree := false; ; {
-		r, err := m.Run(ctx, sys.Command{Argv: argv, Stdin: stdin, OutlivesAgent: true}) // a killed tool would leave its lock behind
+		// A killed tool would leave its lock behind.
+		r, err := m.Run(ctx, sys.Command{Argv: argv, Stdin: stdin, OutlivesAgent: true})
 		if err != nil || r.ExitCode == 0 {
 			return err
 		}

@@ -32,15 +32,19 @@ func Run(ctx context.Context, r Runner, argv ...string) (sys.Result, error) {
 	})
 }
 
-// NoStatusCache is an option that makes apt read what is installed from dpkg. Its cache of that misses changes that leave the size of
-// dpkg's database the same within one second.
+// NoStatusCache is an option that makes apt read what is installed from dpkg. Its cache of that misses changes that
+// leave the size of dpkg's database the same within one second.
 const NoStatusCache = "-oDir::Cache::pkgcache="
 
 // Get returns the first arguments of an apt-get command. lockWait is how long it waits for another dpkg.
 func Get(lockWait time.Duration) []string {
 	// Without a pseudo-terminal, dpkg writes its errors to standard error.
-	return []string{"apt-get", "-y", "-q", NoStatusCache, "-o", "Dpkg::Use-Pty=0", "-o", fmt.Sprintf("DPkg::Lock::Timeout=%d", int(lockWait.Seconds())),
-		"-o", "Dpkg::Options::=--force-confdef", "-o", "Dpkg::Options::=--force-confold", "-o", "APT::Get::AutomaticRemove=false"}
+	return []string{
+		"apt-get", "-y", "-q", NoStatusCache, "-o", "Dpkg::Use-Pty=0", "-o",
+		fmt.Sprintf("DPkg::Lock::Timeout=%d", int(lockWait.Seconds())),
+		"-o", "Dpkg::Options::=--force-confdef", "-o", "Dpkg::Options::=--force-confold",
+		"-o", "APT::Get::AutomaticRemove=false",
+	}
 }
 
 const updatePause = 300 * time.Millisecond
@@ -73,7 +77,8 @@ func ErrorText(r sys.Result) string {
 	var why, words []string
 	for line := range strings.Lines(r.Stdout) {
 		line = strings.TrimSpace(line)
-		if strings.Contains(line, "Depends: ") || strings.Contains(line, "Conflicts: ") || strings.Contains(line, "Breaks: ") {
+		if strings.Contains(line, "Depends: ") || strings.Contains(line, "Conflicts: ") ||
+			strings.Contains(line, "Breaks: ") {
 			why = append(why, line)
 		}
 	}

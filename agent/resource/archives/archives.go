@@ -45,7 +45,13 @@ func (c *Collection) Read(ctx context.Context, id string) (resource.State, error
 		return resource.State{"present": false}, err
 	}
 	edits, err := c.listEdits(ctx, have)
-	return resource.State{"present": true, "path": have.Stated.Path, "checksum": have.Checksum, "strip": have.Stated.Strip, "edits": edits}, err
+	return resource.State{
+		"present":  true,
+		"path":     have.Stated.Path,
+		"checksum": have.Checksum,
+		"strip":    have.Stated.Strip,
+		"edits":    edits,
+	}, err
 }
 
 // Check compares the attributes with the manifest, and the manifest with the machine. It needs no network.
@@ -213,7 +219,9 @@ type original struct {
 }
 
 // Record implements resource.Restorer. The manifest has the rest, since only the archive tells which files it replaces.
-func (c *Collection) Record(ctx context.Context, id string, _ json.RawMessage, _ resource.Copies) (resource.Original, error) {
+func (c *Collection) Record(
+	ctx context.Context, id string, _ json.RawMessage, _ resource.Copies,
+) (resource.Original, error) {
 	have, err := c.storeOf(id).load()
 	if err != nil || have.ID == "" {
 		dir, _, _ := strings.Cut(id, "#") // it may outlast the archive that made it
@@ -262,7 +270,8 @@ func (c *Collection) Restore(ctx context.Context, id string, r resource.Release)
 	return p, err
 }
 
-// listRemovable returns the members that go with the archive: not those that replaced something, nor directories with other data.
+// listRemovable returns the members that go with the archive: not those that replaced something, nor directories with
+// other data.
 func (c *Collection) listRemovable(have *manifest) []string {
 	gone := map[string]*member{}
 	for _, name := range slices.Backward(paths(have.Members)) {

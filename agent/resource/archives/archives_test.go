@@ -39,7 +39,10 @@ func suite(t *testing.T, run resourcetest.Runner) {
 	defer m.Close()
 	d.Sh("tar czf 1 -C v1/bin run; tar cf 2 -C v2 bin")
 	run(t, New(m, d.Path+"/state"), resourcetest.Case{
-		ID: "/app#a", Want: `{"path":"/app","source":"/1"}`, Other: `{"path":"/app","source":"/2"}`, Absent: `{"path":"/app","ensure":"absent"}`,
+		ID:     "/app#a",
+		Want:   `{"path":"/app","source":"/1"}`,
+		Other:  `{"path":"/app","source":"/2"}`,
+		Absent: `{"path":"/app","ensure":"absent"}`,
 		Invalid: map[string]string{
 			`{"path":"/app","source":"https://example.org/a"}`:     "checksum is missing",
 			`{"path":"/app","source":"https://u:p@example.org/a"}`: "credentials",

@@ -54,7 +54,8 @@ func (b *bounded) Read(p []byte) (int, error) {
 	return n, err
 }
 
-// walk visits the entries of an archive, whose format it tells by the first bytes. limit bounds the bytes of a decompressed tar.
+// walk visits the entries of an archive, whose format it tells by the first bytes. limit bounds the bytes of a
+// decompressed tar.
 func (c *Collection) walk(ctx context.Context, file string, a collection.Archive, limit int64, visit visitor) error {
 	f, err := os.Open(file)
 	if err != nil {
@@ -90,7 +91,8 @@ func (c *Collection) walk(ctx context.Context, file string, a collection.Archive
 	case is("BZh"):
 		return untar(bzip2.NewReader(in))
 	case is("\xfd7zXZ\x00"):
-		return c.stream(ctx, sys.Command{Argv: []string{"xzcat", file}, Env: []string{fmt.Sprint("XZ_OPT=--memlimit=", maxWindow)}}, untar)
+		return c.stream(ctx,
+			sys.Command{Argv: []string{"xzcat", file}, Env: []string{fmt.Sprint("XZ_OPT=--memlimit=", maxWindow)}}, untar)
 	}
 	return untar(in)
 }
@@ -102,7 +104,8 @@ func walkFile(f *os.File, a collection.Archive, visit visitor) error {
 		return err
 	}
 	mode, _ := strconv.ParseInt(cmp.Or(a.Mode, "644"), 8, 64) // it is valid
-	return visit(&tar.Header{Typeflag: tar.TypeReg, Name: a.File, Mode: mode, Size: info.Size(), ModTime: info.ModTime()}, f)
+	return visit(&tar.Header{Typeflag: tar.TypeReg, Name: a.File, Mode: mode, Size: info.Size(), ModTime: info.ModTime()},
+		f)
 }
 
 func walkTar(in io.Reader, visit visitor) error {
@@ -156,8 +159,8 @@ func walkZip(f *os.File, visit visitor) error {
 	return nil
 }
 
-// windowsSystems returns the numbers by which a zip archive names FAT, NTFS and VFAT. Their names cannot contain a backslash, so it is
-// a separator.
+// windowsSystems returns the numbers by which a zip archive names FAT, NTFS and VFAT. Their names cannot contain a
+// backslash, so it is a separator.
 func windowsSystems() []uint16 { return []uint16{0, 10, 11, 14} }
 
 func visitZip(entry *zip.File, visit visitor) error {

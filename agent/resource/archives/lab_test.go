@@ -161,7 +161,8 @@ func TestSecretInURLStaysOutOfArguments(t *testing.T) {
 		http.ServeFile(w, r, d.Path+"/1")
 	}))
 	defer server.Close()
-	attributes := want(server.URL+"/sesame44/1", `"checksum":"`+d.Sh("sha256sum 1")[:64]+`"`, `"_secret":{"attributes":["source"]}`)
+	attributes := want(server.URL+"/sesame44/1", `"checksum":"`+d.Sh("sha256sum 1")[:64]+`"`,
+		`"_secret":{"attributes":["source"]}`)
 	_, err = resource.Apply(t.Context(), New(m, d.Path+"/state"), d.ID, []byte(d.Expand(attributes)))
 	d.Must(err)
 }

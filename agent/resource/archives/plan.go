@@ -96,8 +96,10 @@ func (ch *change) resolveOwner(ctx context.Context, name string, dir sys.Info) (
 			return owner, err
 		}
 	}
-	if top := ch.have.Members[ch.want.Path]; dir.UID != 0 && owner.UID != int(dir.UID) && (top == nil || top.Original != nil) {
-		return owner, fmt.Errorf("the directory belongs to %s, who could replace the members: give both the same owner", ch.sys.UserName(int(dir.UID)))
+	if top := ch.have.Members[ch.want.Path]; dir.UID != 0 && owner.UID != int(dir.UID) &&
+		(top == nil || top.Original != nil) {
+		return owner, fmt.Errorf("the directory belongs to %s, who could replace the members: give both the same owner",
+			ch.sys.UserName(int(dir.UID)))
 	}
 	if owner.GID < 0 {
 		var user sys.User
@@ -122,7 +124,8 @@ func (ch *change) checkGivenByRoot(dir string, uid uint32) error {
 	}
 	err := ch.sys.CheckProtected(above)
 	if errors.Is(err, sys.ErrUnsafePath) {
-		return fmt.Errorf("%s belongs to %s, who would get the members: state the owner (%w)", dir, ch.sys.UserName(int(uid)), err)
+		return fmt.Errorf("%s belongs to %s, who would get the members: state the owner (%w)",
+			dir, ch.sys.UserName(int(uid)), err)
 	}
 	return err
 }
@@ -132,7 +135,8 @@ func (ch *change) readArchive(ctx context.Context, owner int) (err error) {
 	source := ch.want
 	if source.Checksum == "" && owner >= 0 {
 		switch _, err := ch.sys.StatProtectedFor(source.Source, owner); {
-		case errors.Is(err, fs.ErrNotExist) && source.Source == ch.have.Stated.Source: // another user may create it at any moment
+		case errors.Is(err, fs.ErrNotExist) && source.Source == ch.have.Stated.Source:
+			// Another user may create it at any moment.
 			source.Checksum = ch.have.Checksum
 		case errors.Is(err, sys.ErrUnsafePath):
 			return fmt.Errorf("the source needs a checksum: %w", err)
@@ -202,13 +206,15 @@ func (ch *change) findOriginal(ctx context.Context, name string, m *member) (err
 		m.Original, err = ch.keepOriginal(ctx, name, m.Type.IsDir())
 	}
 	if err == nil && m.Original != nil && m.Original.Type.IsDir() != m.Type.IsDir() {
-		err = fmt.Errorf("%s exists, and only one of it and the member is a directory: move it away, or exclude the member", name)
+		err = fmt.Errorf("%s exists, and only one of it and the member is a directory: move it away, or exclude the member",
+			name)
 	}
 	m.Shared = m.Shared || (m.Original != nil && m.Type.IsDir())
 	return err
 }
 
-// belowReplacedMember reports whether a path leads through a link or file of the earlier archive, which becomes a directory.
+// belowReplacedMember reports whether a path leads through a link or file of the earlier archive, which becomes a
+// directory.
 func (ch *change) belowReplacedMember(name string) bool {
 	for dir := path.Dir(name); len(dir) > len(ch.want.Path); dir = path.Dir(dir) {
 		if earlier := ch.have.Members[dir]; earlier != nil {

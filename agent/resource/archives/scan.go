@@ -38,7 +38,9 @@ type scanner struct {
 }
 
 // scan returns the members by their paths on the machine, with the directories between them and the destination.
-func (c *Collection) scan(ctx context.Context, file string, a collection.Archive, limit int64) (map[string]*member, error) {
+func (c *Collection) scan(
+	ctx context.Context, file string, a collection.Archive, limit int64,
+) (map[string]*member, error) {
 	s := &scanner{Archive: a, left: limit, files: map[string]*member{}, members: map[string]*member{}}
 	err := c.walk(ctx, file, a, limit, func(h *tar.Header, content io.Reader) error {
 		if err := s.visit(h, &bounded{ctx, content, h.Size}); err != nil {
@@ -75,7 +77,8 @@ func (s *scanner) visit(h *tar.Header, content io.Reader) error {
 	case m.Type == fs.ModeIrregular:
 		return errors.New("it is neither a file, a directory nor a link: exclude it")
 	case m.Type == fs.ModeSymlink && !staysInside(relative, m.Target):
-		return errors.New("it is a link that leads out of the directory: exclude it, and describe it as a link if you need it")
+		return errors.New(
+			"it is a link that leads out of the directory: exclude it, and describe it as a link if you need it")
 	}
 	return s.add(path.Join(s.Path, relative), m)
 }
@@ -117,7 +120,8 @@ func (s *scanner) describe(h *tar.Header, content io.Reader) (*member, error) {
 	return m, nil
 }
 
-// place returns the path of an entry below the destination, or "" if it is left out. As for tar, a leading dot counts for strip.
+// place returns the path of an entry below the destination, or "" if it is left out. As for tar, a leading dot counts
+// for strip.
 func (s *scanner) place(name string) string {
 	parts := strings.FieldsFunc(name, func(r rune) bool { return r == '/' })
 	relative := path.Join(parts[min(s.Strip, len(parts)):]...)
@@ -127,8 +131,8 @@ func (s *scanner) place(name string) string {
 	return relative
 }
 
-// staysInside reports whether a link leads to a place in the destination. It may go up only at its beginning: after another link, the
-// text would not tell where that leads.
+// staysInside reports whether a link leads to a place in the destination. It may go up only at its beginning: after
+// another link, the text would not tell where that leads.
 func staysInside(link, target string) bool {
 	descended := false
 	for part := range strings.SplitSeq(target, "/") {
@@ -137,7 +141,8 @@ func staysInside(link, target string) bool {
 		}
 		descended = descended || (part != ".." && part != ".")
 	}
-	return target != "" && len(target) <= maxTarget && !path.IsAbs(target) && filepath.IsLocal(path.Join(path.Dir(link), target))
+	return target != "" && len(target) <= maxTarget && !path.IsAbs(target) &&
+		filepath.IsLocal(path.Join(path.Dir(link), target))
 }
 
 // add adds a member and the directories above it. A later entry replaces an earlier one of the same type.

@@ -39,8 +39,11 @@ func newHash(checksum string) hash.Hash {
 
 func checksumOf(h hash.Hash) string { return fmt.Sprintf("sha%d:%x", 8*h.Size(), h.Sum(nil)) }
 
-// identify returns the checksum of the wanted archive: the stated one, or that of the file. A file may be deleted once it is unpacked.
-func (c *Collection) identify(ctx context.Context, a collection.Archive, have *manifest) (checksum string, _ stamp, _ error) {
+// identify returns the checksum of the wanted archive: the stated one, or that of the file. A file may be deleted once
+// it is unpacked.
+func (c *Collection) identify(
+	ctx context.Context, a collection.Archive, have *manifest,
+) (checksum string, _ stamp, _ error) {
 	if a.Checksum != "" {
 		digits := strings.ToLower(a.Checksum[strings.Index(a.Checksum, ":")+1:])
 		return fmt.Sprintf("sha%d:%s", 4*len(digits), digits), stamp{}, nil
@@ -100,9 +103,12 @@ func (c *Collection) download(ctx context.Context, a collection.Archive, consume
 		u.User = url.UserPassword(a.Username, a.Password)
 	}
 	err = c.stream(ctx, sys.Command{
-		Argv: []string{"curl", "--disable", "--fail", "--silent", "--show-error", "--location", "--globoff", "--proto", "=http,https",
-			"--connect-timeout", "30", "--speed-time", "60", "--config", "-"},
-		Stdin: fmt.Appendf(nil, "url = %q\n", u), Env: sys.ProxyEnvironment(),
+		Argv: []string{
+			"curl", "--disable", "--fail", "--silent", "--show-error", "--location", "--globoff", "--proto", "=http,https",
+			"--connect-timeout", "30", "--speed-time", "60", "--config", "-",
+		},
+		Stdin: fmt.Appendf(nil, "url = %q\n", u),
+		Env:   sys.ProxyEnvironment(),
 	}, consume)
 	if !errors.Is(err, fs.ErrNotExist) {
 		return err

@@ -28,7 +28,8 @@ type member struct {
 	Target   string `json:",omitempty"` // of a link
 	Modified int64  `json:",omitempty"` // Unix time
 	Stamp    stamp  `json:",omitzero"`
-	// Shared marks a directory whose owner and mode are not the archive's: one that existed, the destination, and those above it.
+	// Shared marks a directory whose owner and mode are not the archive's: one that existed, the destination, and those
+	// above it.
 	Shared bool `json:",omitempty"`
 	// Original is what was at the path before. The store has the content of a file.
 	Original *member `json:",omitempty"`

@@ -79,8 +79,8 @@ func (ch *change) unpack(ctx context.Context) error {
 
 func (m *member) attr() sys.Attr { return sys.Attr{Perm: m.Perm, UID: m.UID, GID: m.GID} }
 
-// transferDirectories gives the archive's directories to a new owner. Nothing of others is changed in a user's directory, so they first
-// go to root from the top, and then to the owner from the bottom.
+// transferDirectories gives the archive's directories to a new owner. Nothing of others is changed in a user's
+// directory, so they first go to root from the top, and then to the owner from the bottom.
 func (ch *change) transferDirectories() error {
 	var taken []string
 	for _, name := range paths(ch.members) {
@@ -128,18 +128,19 @@ func (ch *change) makeDirectory(name string, m *member) error {
 
 func (ch *change) writeFiles(ctx context.Context, files map[int][]string) error {
 	entry := 0
-	err := ch.walk(ctx, ch.store.path(ch.checksum), ch.want, maxSize(ch.want), func(_ *tar.Header, content io.Reader) error {
-		entry++
-		names := files[entry]
-		if len(names) == 0 {
-			return nil
-		}
-		err := ch.writeFile(ctx, names[0], ch.members[names[0]], content)
-		for _, name := range names[1:] {
-			err = cmp.Or(err, ch.copyFile(ctx, name, ch.members[name], ch.sys.Open, names[0]))
-		}
-		return err
-	})
+	err := ch.walk(ctx, ch.store.path(ch.checksum), ch.want, maxSize(ch.want),
+		func(_ *tar.Header, content io.Reader) error {
+			entry++
+			names := files[entry]
+			if len(names) == 0 {
+				return nil
+			}
+			err := ch.writeFile(ctx, names[0], ch.members[names[0]], content)
+			for _, name := range names[1:] {
+				err = cmp.Or(err, ch.copyFile(ctx, name, ch.members[name], ch.sys.Open, names[0]))
+			}
+			return err
+		})
 	if err != nil || len(ch.members) < manyFiles {
 		return err
 	}
@@ -150,7 +151,9 @@ func (ch *change) writeFiles(ctx context.Context, files map[int][]string) error 
 	return errors.Join(unix.Syncfs(int(dir.Fd())), dir.Close())
 }
 
-func (ch *change) copyFile(ctx context.Context, name string, m *member, open func(string) (*os.File, error), from string) error {
+func (ch *change) copyFile(
+	ctx context.Context, name string, m *member, open func(string) (*os.File, error), from string,
+) error {
 	f, err := open(from)
 	if err != nil {
 		return err
@@ -203,8 +206,8 @@ func (m *member) fill(f *os.File, content io.Reader) error {
 	return errors.Join(unix.Fchmod(int(f.Fd()), m.Perm), unix.Futimes(int(f.Fd()), []unix.Timeval{modified, modified}))
 }
 
-// removeObsolete takes back the members that the wanted archive does not have, or has with another type. An edited member that is
-// now excluded stays: it has the data of the program, or of a described file.
+// removeObsolete takes back the members that the wanted archive does not have, or has with another type. An edited
+// member that is now excluded stays: it has the data of the program, or of a described file.
 func (ch *change) removeObsolete(ctx context.Context) error {
 	for _, name := range slices.Backward(paths(ch.have.Members)) {
 		m := ch.have.Members[name]
@@ -252,7 +255,8 @@ func (ch *change) takeBack(ctx context.Context, name string, m *member) error {
 	return ch.copyFile(ctx, name, o, os.Open, ch.store.path(o.Digest))
 }
 
-// isRedirected reports whether a link has replaced a directory of the archive above name. What it leads to is not the archive's.
+// isRedirected reports whether a link has replaced a directory of the archive above name. What it leads to is not the
+// archive's.
 func (ch *change) isRedirected(name string) (bool, error) {
 	dir := path.Dir(name)
 	if m := ch.have.Members[dir]; m == nil || m.Shared {

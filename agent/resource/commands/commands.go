@@ -49,7 +49,10 @@ func seconds(stated *int, byDefault int) time.Duration {
 // run runs one of the scripts of a command.
 func (c *Collection) run(ctx context.Context, w collection.Command, attribute, script string) (resource.Output, error) {
 	out, err := c.programs.RunScript(ctx, script, executables.Args{
-		Cwd: w.Directory, Env: w.Environment, User: w.User, Timeout: seconds(w.Timeout, collection.DefaultCommandTimeout).Seconds(),
+		Cwd:     w.Directory,
+		Env:     w.Environment,
+		User:    w.User,
+		Timeout: seconds(w.Timeout, collection.DefaultCommandTimeout).Seconds(),
 	})
 	if exit, ok := errors.AsType[*resource.ExitError](err); ok {
 		exit.Stderr = strings.TrimSpace(out.Stdout) + "\n" + out.Stderr // never empty, so that a step reports the whole error
@@ -120,7 +123,8 @@ func (c *Collection) Apply(ctx context.Context, id string, want json.RawMessage)
 // Act runs the command whatever its check says. The arguments are its attributes, with their secrets marked.
 func (c *Collection) Act(ctx context.Context, id string, a resource.Action) (resource.Output, error) {
 	if a.Verb != executables.Run {
-		return resource.Output{}, named(id, fmt.Errorf("the action %q is not known; a command knows %q", a.Verb, executables.Run))
+		return resource.Output{}, named(id,
+			fmt.Errorf("the action %q is not known; a command knows %q", a.Verb, executables.Run))
 	}
 	if len(a.Args) == 0 {
 		return resource.Output{}, named(id, errors.New("the machine does not have it: reapply the host"))
@@ -165,8 +169,12 @@ func (c *Collection) Restore(_ context.Context, id string, r resource.Release) (
 		stays.Detail = "its undo runs only with --purge"
 		return stays, nil
 	}
-	return resource.Plan{Effect: resource.Removed, Detail: "by its undo", Do: func(ctx context.Context) error {
-		_, err := c.run(ctx, w, "undo", w.Undo)
-		return named(id, err)
-	}}, nil
+	return resource.Plan{
+		Effect: resource.Removed,
+		Detail: "by its undo",
+		Do: func(ctx context.Context) error {
+			_, err := c.run(ctx, w, "undo", w.Undo)
+			return named(id, err)
+		},
+	}, nil
 }

@@ -21,22 +21,35 @@ func TestOutcomesOfScriptsAreReportedWithoutSecrets(t *testing.T) {
 	defer m.Close()
 	c := New(m)
 	for _, test := range []struct{ check, run, differs, failure string }{
-		{check: `test "$PW" = sesame-street; test "$(tr '\0' ' ' </proc/$$/cmdline | cut -d' ' -f2-)" = '-e /dev/fd/3 '`, run: "false"},
+		{
+			check: `test "$PW" = sesame-street; test "$(tr '\0' ' ' </proc/$$/cmdline | cut -d' ' -f2-)" = '-e /dev/fd/3 '`,
+			run:   "false",
+		},
 		{check: "echo no $PW; test -e made", run: "touch made", differs: "its check ended with status 1: no ***"},
 		{check: "false; true", run: "true", differs: "status 1", failure: "it ran, but then its check ended with status 1"},
-		{check: "false", run: "echo bad $PW >&2; exit 3", differs: "status 1", failure: "its script ended with status 3: bad ***"},
+		{
+			check:   "false",
+			run:     "echo bad $PW >&2; exit 3",
+			differs: "status 1",
+			failure: "its script ended with status 3: bad ***",
+		},
 	} {
 		id := (&collection.Command{Run: test.run}).ID("c")
-		want := fmt.Appendf(nil, `{"check": %q, "run": %q, "environment": {"PW": "sesame-street"}, "_secret": {"attributes": ["environment"]}}`, test.check, test.run)
+		want := fmt.Appendf(nil,
+			`{"check": %q, "run": %q, "environment": {"PW": "sesame-street"}, "_secret": {"attributes": ["environment"]}}`,
+			test.check, test.run)
 		d, err := resource.Check(t.Context(), c, id, want)
-		if text, _ := d.Observed[collection.Differs].(string); err != nil || d.Empty() != (test.differs == "") || !strings.Contains(text, test.differs) {
+		if text, _ := d.Observed[collection.Differs].(string); err != nil || d.Empty() != (test.differs == "") ||
+			!strings.Contains(text, test.differs) {
 			t.Errorf("check %s: %v, %v", test.check, d, err)
 		}
-		if _, err = resource.Apply(t.Context(), c, id, want); (err == nil) != (test.failure == "") || !strings.Contains(fmt.Sprint(err), test.failure) {
+		_, err = resource.Apply(t.Context(), c, id, want)
+		if (err == nil) != (test.failure == "") || !strings.Contains(fmt.Sprint(err), test.failure) {
 			t.Errorf("apply %s: %v", test.run, err)
 		}
 	}
-	_, err = c.Apply(t.Context(), (&collection.Command{Run: "touch ran"}).ID("c"), []byte(`{"check": "sleep 600", "run": "touch ran", "timeout": 1}`))
+	_, err = c.Apply(t.Context(), (&collection.Command{Run: "touch ran"}).ID("c"),
+		[]byte(`{"check": "sleep 600", "run": "touch ran", "timeout": 1}`))
 	if _, ran := m.Lstat("/ran"); !errors.Is(err, context.DeadlineExceeded) || ran == nil {
 		t.Errorf("a check that times out must be an error, and run nothing: %v", err)
 	}

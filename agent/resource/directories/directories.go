@@ -72,7 +72,9 @@ func parse(id string, raw json.RawMessage) (Want, error) {
 	return w, err
 }
 
-func (c *Collection) resolve(ctx context.Context, id string, raw json.RawMessage) (absent bool, st posix.Stated, err error) {
+func (c *Collection) resolve(
+	ctx context.Context, id string, raw json.RawMessage,
+) (absent bool, st posix.Stated, err error) {
 	w, err := parse(id, raw)
 	if err == nil && w.Ensure != resource.Absent {
 		st, err = posix.Resolve(ctx, c.sys, w.Owner, w.Group, w.Mode)
@@ -91,7 +93,8 @@ func (c *Collection) lstat(id string) (sys.Info, bool, error) {
 	case err != nil:
 		return i, false, fmt.Errorf("directory %s: %w", id, err)
 	case i.Type == fs.ModeSymlink:
-		return i, true, fmt.Errorf("directory %s: a link is in its place; name the directory that it leads to, or remove it", id)
+		return i, true, fmt.Errorf("directory %s: a link is in its place; name the directory that it leads to, or remove it",
+			id)
 	case i.Type != fs.ModeDir:
 		return i, true, fmt.Errorf("directory %s: a file is in its place; remove it or change the path", id)
 	}

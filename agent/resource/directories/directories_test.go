@@ -50,7 +50,10 @@ func TestSuite(t *testing.T) { suite(t, resourcetest.RunWithoutFaults) }
 func suite(t *testing.T, run resourcetest.Runner) {
 	c, dir := collection(t, sys.Options{})
 	run(t, c, resourcetest.Case{
-		ID: "/srv/www/site", Want: `{"mode":"750"}`, Other: `{"mode":"2775"}`, Absent: `{"ensure":"absent"}`,
+		ID:     "/srv/www/site",
+		Want:   `{"mode":"750"}`,
+		Other:  `{"mode":"2775"}`,
+		Absent: `{"ensure":"absent"}`,
 		Invalid: map[string]string{
 			`{"owner":"no-such-user"}`: `user "no-such-user" does not exist on this machine; create it first or change owner`,
 			`{"content":"x"}`:          "unknown attribute",
@@ -67,7 +70,8 @@ func suite(t *testing.T, run resourcetest.Runner) {
 
 func TestApplyRefusesOtherFileTypesAndFullDirectories(t *testing.T) {
 	c, dir := collection(t, sys.Options{})
-	if err := errors.Join(os.MkdirAll(dir+"/full/x", 0o755), os.WriteFile(dir+"/file", nil, 0o600), os.Symlink("full", dir+"/link")); err != nil {
+	if err := errors.Join(os.MkdirAll(dir+"/full/x", 0o755), os.WriteFile(dir+"/file", nil, 0o600),
+		os.Symlink("full", dir+"/link")); err != nil {
 		t.Fatal(err)
 	}
 	before := tree(t, dir)
@@ -77,7 +81,8 @@ func TestApplyRefusesOtherFileTypesAndFullDirectories(t *testing.T) {
 		{"/file", `{"ensure":"absent"}`, "a file is in its place"},
 		{"/link", `{}`, "a link is in its place"},
 	} {
-		if _, err := c.Apply(t.Context(), x.id, json.RawMessage(x.want)); err == nil || !strings.Contains(err.Error(), x.text) {
+		if _, err := c.Apply(t.Context(), x.id, json.RawMessage(x.want)); err == nil ||
+			!strings.Contains(err.Error(), x.text) {
 			t.Errorf("Apply(%s, %s) = %v, want %q", x.id, x.want, err, x.text)
 		}
 	}

@@ -21,7 +21,9 @@ import (
 func (c *Collection) Canonical(_ context.Context, id string) string { return c.sys.RealPath(id) }
 
 // Record implements resource.Restorer.
-func (c *Collection) Record(_ context.Context, id string, _ json.RawMessage, _ resource.Copies) (o resource.Original, err error) {
+func (c *Collection) Record(
+	_ context.Context, id string, _ json.RawMessage, _ resource.Copies,
+) (o resource.Original, err error) {
 	if err := sys.CheckPath(id); err != nil {
 		return o, fmt.Errorf("directory %s: %w", id, err)
 	}
@@ -79,21 +81,29 @@ func (c *Collection) Restore(ctx context.Context, id string, r resource.Release)
 	if to == is {
 		return p, nil
 	}
-	return resource.Plan{Effect: resource.Restored, Detail: strings.Join(posix.Changes(c.sys, is, to), ", "), Do: func(context.Context) error {
-		return posix.Stated{UID: to.UID, GID: to.GID, Perm: &to.Perm}.Set(c.sys, id, i)
-	}}, nil
+	return resource.Plan{
+		Effect: resource.Restored,
+		Detail: strings.Join(posix.Changes(c.sys, is, to), ", "),
+		Do: func(context.Context) error {
+			return posix.Stated{UID: to.UID, GID: to.GID, Perm: &to.Perm}.Set(c.sys, id, i)
+		},
+	}, nil
 }
 
 // planCreation plans to make a directory again that was removed.
 func (c *Collection) planCreation(id string, r resource.Release) (resource.Plan, error) {
 	var old sys.Attr
 	err := r.Decode(&old)
-	return resource.Plan{Effect: resource.Restored, Detail: "it was removed", Do: func(context.Context) error {
-		if err := c.sys.MkdirAll(path.Dir(id)); err != nil {
-			return err
-		}
-		return c.sys.Mkdir(id, old)
-	}}, err
+	return resource.Plan{
+		Effect: resource.Restored,
+		Detail: "it was removed",
+		Do: func(context.Context) error {
+			if err := c.sys.MkdirAll(path.Dir(id)); err != nil {
+				return err
+			}
+			return c.sys.Mkdir(id, old)
+		},
+	}, err
 }
 
 // planRemoval plans to remove a directory unless it is needed.
@@ -131,15 +141,19 @@ func (c *Collection) planRemoval(ctx context.Context, id string, r resource.Rele
 	} else if data, err := s.findData(ctx, ""); err != nil || data != "" {
 		return resource.InUse("it contains " + data), err
 	}
-	return resource.Plan{Effect: resource.Removed, Do: func(context.Context) error {
-		for _, name := range append(s.skeleton, id) {
-			// A package that the change removes later takes its directories with it.
-			if err := c.sys.Remove(name); err != nil && !errors.Is(err, fs.ErrNotExist) && !(isNotEmpty(err) && (len(owners) > 0 || covered)) {
-				return err
+	return resource.Plan{
+		Effect: resource.Removed,
+		Do: func(context.Context) error {
+			for _, name := range append(s.skeleton, id) {
+				// A package that the change removes later takes its directories with it.
+				if err := c.sys.Remove(name); err != nil && !errors.Is(err, fs.ErrNotExist) &&
+					!(isNotEmpty(err) && (len(owners) > 0 || covered)) {
+					return err
+				}
 			}
-		}
-		return nil
-	}}, nil
+			return nil
+		},
+	}, nil
 }
 
 // skeletonDir has the files that a new home directory gets.
@@ -197,7 +211,8 @@ func (s *search) fromSkeleton(ctx context.Context, rel string, i sys.Info) bool 
 	}
 	for _, collection := range []string{"files", "directories"} {
 		if slices.Contains(s.Change.Recorded(collection), name) {
-			return slices.Contains(s.Change.Unwanted(collection), name) && s.Change.Effect(ctx, collection, name) == resource.Restored
+			return slices.Contains(s.Change.Unwanted(collection), name) &&
+				s.Change.Effect(ctx, collection, name) == resource.Restored
 		}
 	}
 	if i.Type != 0 {

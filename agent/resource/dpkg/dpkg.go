@@ -1,5 +1,5 @@
-// Package dpkg finds the packages that files and directories belong to. It reads dpkg's database itself, since a program for each of
-// 10,000 files would take minutes. It adds the files of other package managers from pkgmgr.
+// Package dpkg finds the packages that files and directories belong to. It reads dpkg's database itself, since a
+// program for each of 10,000 files would take minutes. It adds the files of other package managers from pkgmgr.
 package dpkg
 
 import (
@@ -60,8 +60,8 @@ type Database struct {
 // New returns the database of a machine.
 func New(s System) *Database { return &Database{sys: s} }
 
-// Conffile returns the configuration file at a path, or the zero File. Those of a removed package count until it is purged: dpkg does not
-// write them again when the package returns.
+// Conffile returns the configuration file at a path, or the zero File. Those of a removed package count until it is
+// purged: dpkg does not write them again when the package returns.
 func (d *Database) Conffile(name string) (File, error) {
 	status, err := d.sys.Lstat(statusFile)
 	if errors.Is(err, fs.ErrNotExist) {
@@ -82,8 +82,8 @@ func (d *Database) Conffile(name string) (File, error) {
 	return d.conffiles[name], nil
 }
 
-// OtherConffile returns the file below /etc of another package manager, or the zero File, also after an error: without it, uninstalling
-// restores what was found and not the package's newer version.
+// OtherConffile returns the file below /etc of another package manager, or the zero File, also after an error: without
+// it, uninstalling restores what was found and not the package's newer version.
 func (d *Database) OtherConffile(ctx context.Context, name string) pkgmgr.File {
 	if !strings.HasPrefix(name, "/etc/") || d.sys.Confined() {
 		return pkgmgr.File{}
@@ -131,7 +131,8 @@ func merged(name string) string {
 // Owners returns the packages that have a path which a change releases. It reads their lists once for each change.
 func (d *Database) Owners(ctx context.Context, c resource.Change, name string) ([]File, error) {
 	all, err := c.Once("dpkg", func() (any, error) {
-		return d.owners(ctx, slices.Concat(c.Recorded("files"), c.Recorded("directories"), c.Unwanted("files"), c.Unwanted("directories")))
+		return d.owners(ctx,
+			slices.Concat(c.Recorded("files"), c.Recorded("directories"), c.Unwanted("files"), c.Unwanted("directories")))
 	})
 	if err != nil {
 		return nil, fmt.Errorf("find its package: %w", err)
@@ -165,7 +166,12 @@ func (d *Database) owners(ctx context.Context, paths []string) (map[string][]Fil
 	}
 	return all, pkgmgr.Contents(ctx, d.sys, nil, paths, func(f pkgmgr.File) {
 		if others, ok := all[merged(f.Path)]; ok {
-			all[merged(f.Path)] = append(others, File{Package: f.Package, Path: f.Path, Conffile: strings.HasPrefix(f.Path, "/etc/"), Other: &f})
+			all[merged(f.Path)] = append(others, File{
+				Package:  f.Package,
+				Path:     f.Path,
+				Conffile: strings.HasPrefix(f.Path, "/etc/"),
+				Other:    &f,
+			})
 		}
 	})
 }
@@ -188,7 +194,8 @@ func (d *Database) File(ctx context.Context, c resource.Change, name string) (Fi
 	return f, err
 }
 
-// Unpack gets the installed version of a file's package from apt, and calls use with the path of a temporary copy of the file.
+// Unpack gets the installed version of a file's package from apt, and calls use with the path of a temporary copy of
+// the file.
 func (d *Database) Unpack(ctx context.Context, f File, use func(name string) error) error {
 	if d.sys.Confined() {
 		return resource.ErrUnavailable
@@ -232,7 +239,10 @@ func (d *Database) RemovedPaths(ctx context.Context, r resource.Release) (func(n
 			return paths, nil
 		}
 		// It prints no paths for a package that is gone.
-		list, err := d.sys.Run(ctx, sys.Command{Argv: append([]string{"dpkg-query", "--listfiles", "--"}, removed...), Limit: 16 << 20})
+		list, err := d.sys.Run(ctx, sys.Command{
+			Argv:  append([]string{"dpkg-query", "--listfiles", "--"}, removed...),
+			Limit: 16 << 20,
+		})
 		for line := range strings.SplitSeq(list.Stdout, "\n") {
 			paths[merged(line)] = true
 		}

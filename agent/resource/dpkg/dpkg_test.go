@@ -7,7 +7,8 @@ import (
 
 const (
 	sum    = "0123456789abcdef0123456789abcdef"
-	status = "Package: a\nConffiles:\n /etc/a b " + sum + "\n /etc/old " + sum + " obsolete\nDescription: x\n /etc/text " + sum + "\n"
+	status = "Package: a\nConffiles:\n /etc/a b " + sum + "\n /etc/old " + sum +
+		" obsolete\nDescription: x\n /etc/text " + sum + "\n"
 )
 
 func parse(text string) map[string]File {
@@ -20,7 +21,8 @@ func parse(text string) map[string]File {
 }
 
 func TestOnlyCurrentConffilesCount(t *testing.T) {
-	if all := parse(status); len(all) != 1 || all["/etc/a b"] != (File{Package: "a", Path: "/etc/a b", MD5: sum, Conffile: true}) {
+	if all := parse(status); len(all) != 1 ||
+		all["/etc/a b"] != (File{Package: "a", Path: "/etc/a b", MD5: sum, Conffile: true}) {
 		t.Errorf("got %+v", all)
 	}
 }

@@ -11,8 +11,9 @@ import (
 	"github.com/muster-hq/muster/agent/resource/textfile"
 )
 
-// takenAliases returns the note of the lines from which a name has taken its aliases. The record of the resource cannot have them, since
-// later edits add aliases. Each line of the note has the alias, the index of the line in /etc/hosts, and its text.
+// takenAliases returns the note of the lines from which a name has taken its aliases. The record of the resource cannot
+// have them, since later edits add aliases. Each line of the note has the alias, the index of the line in /etc/hosts,
+// and its text.
 func takenAliases(id string) textfile.Part {
 	p := textfile.AllLines("aliases-" + digest(id))
 	p.Private = true
@@ -30,9 +31,12 @@ func parseTaken(note string) (alias string, index int, line string) {
 
 // aliasPart returns the lines of other hosts that have an alias.
 func aliasPart(id, alias string) textfile.Part {
-	return textfile.Part{Path: hostsFile, Select: textfile.Where(func(line string) bool {
-		return parseHostsLine(line, alias).named && !parseHostsLine(line, id).own()
-	})}
+	return textfile.Part{
+		Path: hostsFile,
+		Select: textfile.Where(func(line string) bool {
+			return parseHostsLine(line, alias).named && !parseHostsLine(line, id).own()
+		}),
+	}
 }
 
 // Current returns the aliases that were taken from other lines, with spaces between them.
@@ -48,7 +52,8 @@ func (k hosts) Revert(ctx context.Context, id, state string, restoreFiles func()
 	return k.moveAliases(ctx, id, strings.Fields(state), restoreFiles)
 }
 
-// moveAliases gives back the taken aliases that are not wanted, edits the lines of the name, and takes the wanted ones off other lines.
+// moveAliases gives back the taken aliases that are not wanted, edits the lines of the name, and takes the wanted ones
+// off other lines.
 func (k hosts) moveAliases(ctx context.Context, id string, wanted []string, edit func() error) error {
 	notes, err := k.editor.Lines(takenAliases(id))
 	for i := len(notes) - 1; i >= 0 && err == nil; i-- {
@@ -96,20 +101,24 @@ func (k hosts) take(ctx context.Context, id, alias string) error {
 	})
 }
 
-// giveBack restores a line from which an alias was taken. If the rest of that line was edited, the alias gets a line of its own.
+// giveBack restores a line from which an alias was taken. If the rest of that line was edited, the alias gets a line of
+// its own.
 func (k hosts) giveBack(ctx context.Context, id, alias string, index int, line string) error {
 	previous := parseHostsLine(line, alias)
 	rest := previous.format(previous.others)
 	found, err := k.editor.Lines(aliasPart(id, alias))
-	if err != nil || slices.ContainsFunc(found, func(l string) bool { return parseHostsLine(l, alias).address == previous.address }) {
+	if err != nil || slices.ContainsFunc(found, func(l string) bool {
+		return parseHostsLine(l, alias).address == previous.address
+	}) {
 		return err
 	}
 	if f, err := k.editor.Get(textfile.AllLines(hostsFile)); err != nil || !f.Exists {
 		return err
 	}
 	p := textfile.Part{
-		Path: hostsFile, Select: textfile.Where(func(l string) bool { return l == cmp.Or(rest, line) }),
-		Place: func(lines []string) (int, string) { return min(index, len(lines)), "" },
+		Path:   hostsFile,
+		Select: textfile.Where(func(l string) bool { return l == cmp.Or(rest, line) }),
+		Place:  func(lines []string) (int, string) { return min(index, len(lines)), "" },
 	}
 	return k.editor.Edit(ctx, p, func(old []string) []string {
 		if len(old) == 0 && rest != "" {

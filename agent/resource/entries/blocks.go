@@ -13,8 +13,8 @@ import (
 
 type blocks struct{ editor *textfile.Editor }
 
-// findBlock returns the indexes of the lines of a block. Of markers that are no pair it returns only these, also as unpaired: nobody
-// knows which lines belong to them.
+// findBlock returns the indexes of the lines of a block. Of markers that are no pair it returns only these, also as
+// unpaired: nobody knows which lines belong to them.
 func findBlock(lines []string, name string) (indexes, unpaired []int) {
 	begin := -1
 	for i, line := range lines {
@@ -68,9 +68,14 @@ func placeBlock(lines []string, name string, a *collection.Block) int {
 func (k blocks) part(id string, a *collection.Block) (p textfile.Part, name string) {
 	file, name, _ := strings.Cut(id, "#")
 	return textfile.Part{
-		Path: file, Moves: true, Validate: validator(k.editor, a.Validator, strings.TrimSpace(a.Content)),
-		Select: func(lines []string) []int { indexes, _ := findBlock(lines, name); return indexes },
-		Place:  func(lines []string) (int, string) { return placeBlock(lines, name, a), "" },
+		Path:     file,
+		Moves:    true,
+		Validate: validator(k.editor, a.Validator, strings.TrimSpace(a.Content)),
+		Select: func(lines []string) []int {
+			indexes, _ := findBlock(lines, name)
+			return indexes
+		},
+		Place: func(lines []string) (int, string) { return placeBlock(lines, name, a), "" },
 	}, name
 }
 
@@ -105,7 +110,8 @@ func (k blocks) Plan(ctx context.Context, id string, a *collection.Block) (resou
 	}
 	return d, func() error {
 		if len(unpaired) > 0 {
-			return fmt.Errorf("%w: in %s a marker of the block is alone: add the other one, or remove it with the lines of the block",
+			return fmt.Errorf(
+				"%w: in %s a marker of the block is alone: add the other one, or remove it with the lines of the block",
 				errAmbiguous, nameLines(p.Path, unpaired))
 		}
 		if want != nil {
@@ -122,7 +128,10 @@ func (k blocks) Plan(ctx context.Context, id string, a *collection.Block) (resou
 func compareBlock(found, want []string, content string) (d resource.Diff) {
 	inner := found[1 : len(found)-1]
 	switch {
-	case slices.ContainsFunc(inner, func(line string) bool { name, _ := collection.ParseMarker(line); return name != "" }):
+	case slices.ContainsFunc(inner, func(line string) bool {
+		name, _ := collection.ParseMarker(line)
+		return name != ""
+	}):
 		return textfile.Ineffective("the file has the block more than once")
 	case found[0] != want[0] || found[len(found)-1] != want[len(want)-1]:
 		return textfile.Ineffective("its markers are other comments")

@@ -1,4 +1,5 @@
-// Package entries has the collections whose resources are entries in a file that others edit too: lines, blocks, ini, hosts and sshkeys.
+// Package entries has the collections whose resources are entries in a file that others edit too: lines, blocks, ini,
+// hosts and sshkeys.
 package entries
 
 import (
@@ -48,7 +49,8 @@ func validator(e *textfile.Editor, command []string, value string) func(context.
 	}
 	return func(ctx context.Context, candidate string) error {
 		err := e.RunValidator(ctx, command, candidate)
-		if exit, ok := errors.AsType[*resource.ExitError](err); ok && len(value) > 3 { // a shorter one would garble the message
+		// A shorter one would garble the message.
+		if exit, ok := errors.AsType[*resource.ExitError](err); ok && len(value) > 3 {
 			exit.Stderr = strings.ReplaceAll(exit.Stderr, value, "***")
 			return fmt.Errorf("%s %w", command[0], exit)
 		}

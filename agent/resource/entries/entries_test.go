@@ -79,12 +79,18 @@ func edits() []edit {
 		{"after", "lines", `{"path":"/f","after":"^a","line":"x"}`, "a\na\nb\n", "a\na\nx\nb\n"},
 		{"before", "lines", `{"path":"/f","before":"^a","line":"x"}`, "\ufeffa\na\n", "\ufeffx\na\na\n"},
 		{"absent lines", "lines", `{"path":"/f","match":"^x","ensure":"absent"}`, "a\nx1\nb\nx2", "a\nb\n"},
-		{"new block", "blocks", `{"path":"/f","content":"x\n\ny","comment":"<!-- %s -->","before":"^b"}`, "a\nb\n", "a\n<!-- BEGIN muster \"x\" -->\nx\n\ny\n<!-- END muster \"x\" -->\nb\n"},
-		{"changed block", "blocks", `{"path":"/f","content":"\nx\n"}`, "a\n" + block("x", "y\n\n") + "b\n", "a\n" + block("x", "\nx\n") + "b\n"},
-		{"repeated block", "blocks", `{"path":"/f","content":"x"}`, block("x", "x\n") + "a\n" + block("x", ""), block("x", "x\n") + "a\n"},
-		{"anchor in another block", "blocks", `{"path":"/f","after":"^a"}`, block("o", "a\n") + "b\n", block("o", "a\n") + block("x", "") + "b\n"},
-		{"absent block", "blocks", `{"path":"/f","ensure":"absent"}`, "a\n" + block("x", "\nx\n") + block("xx", ""), "a\n" + block("xx", "")},
-		{"repeated sections", "ini", key, "k=0\n[s] ; c\n;k=0\n\tk  = 1\n[t]\nk=0\n[ s ]\nk=1\n", "k=0\n[s] ; c\n;k=0\n\tk  = 2\n[t]\nk=0\n[ s ]\nk=2\n"},
+		{"new block", "blocks", `{"path":"/f","content":"x\n\ny","comment":"<!-- %s -->","before":"^b"}`,
+			"a\nb\n", "a\n<!-- BEGIN muster \"x\" -->\nx\n\ny\n<!-- END muster \"x\" -->\nb\n"},
+		{"changed block", "blocks", `{"path":"/f","content":"\nx\n"}`, "a\n" + block("x", "y\n\n") + "b\n",
+			"a\n" + block("x", "\nx\n") + "b\n"},
+		{"repeated block", "blocks", `{"path":"/f","content":"x"}`,
+			block("x", "x\n") + "a\n" + block("x", ""), block("x", "x\n") + "a\n"},
+		{"anchor in another block", "blocks", `{"path":"/f","after":"^a"}`, block("o", "a\n") + "b\n",
+			block("o", "a\n") + block("x", "") + "b\n"},
+		{"absent block", "blocks", `{"path":"/f","ensure":"absent"}`,
+			"a\n" + block("x", "\nx\n") + block("xx", ""), "a\n" + block("xx", "")},
+		{"repeated sections", "ini", key, "k=0\n[s] ; c\n;k=0\n\tk  = 1\n[t]\nk=0\n[ s ]\nk=1\n",
+			"k=0\n[s] ; c\n;k=0\n\tk  = 2\n[t]\nk=0\n[ s ]\nk=2\n"},
 		{"new key", "ini", key, "\ufeff[s]\nkk = 1\n\n; t\n[t]\n", "\ufeff[s]\nkk = 1\nk = 2\n\n; t\n[t]\n"},
 		{"new section", "ini", key, "a=1", "a=1\n[s]\nk=2\n"},
 		{"continuation", "ini", key, "[s]\na=1 \\\n k=5\nk=1 \\\n more\n", "[s]\na=1 \\\n k=5\nk=2\n"},
@@ -93,9 +99,12 @@ func edits() []edit {
 		{"new address", "hosts", db, "#1.1.1.1 db\n10.0.0.1  DB sql # c\n::2 db\n", "#1.1.1.1 db\n10.0.0.2\tdb sql # c\n"},
 		{"alias of another host", "hosts", db, "10.0.0.1 web db\n::1 x\n", "10.0.0.1\tweb\n10.0.0.2\tdb\n::1 x\n"},
 		{"localhost stays", "hosts", `{"name":"db","ensure":"absent"}`, "127.0.0.1 db localhost\n", "127.0.0.1\tlocalhost\n"},
-		{"other comment", "sshkeys", `{"user":"app","keys":["` + keyA + ` new\n"]}`, keyA + " old\n" + keyB, keyA + " new\n" + keyB},
-		{"other options", "sshkeys", `{"user":"app","keys":["` + keyA + `"]}`, `command="a \" ` + keyB + `" ` + keyA + "\n", keyA + "\n"},
-		{"exclusive", "sshkeys", `{"user":"app","exclusive":true,"keys":["` + keyA + `"]}`, "# c\n" + keyB + "\njunk\n" + keyA + " c\n", "# c\n" + keyA + " c\n"},
+		{"other comment", "sshkeys", `{"user":"app","keys":["` + keyA + ` new\n"]}`,
+			keyA + " old\n" + keyB, keyA + " new\n" + keyB},
+		{"other options", "sshkeys", `{"user":"app","keys":["` + keyA + `"]}`,
+			`command="a \" ` + keyB + `" ` + keyA + "\n", keyA + "\n"},
+		{"exclusive", "sshkeys", `{"user":"app","exclusive":true,"keys":["` + keyA + `"]}`,
+			"# c\n" + keyB + "\njunk\n" + keyA + " c\n", "# c\n" + keyA + " c\n"},
 	}
 }
 
@@ -210,14 +219,16 @@ func TestConcurrentEditsKeepEachOtherAndTheAttributes(t *testing.T) {
 	content, readErr := os.ReadFile(r.root + "/f")
 	info, err := os.Stat(r.root + "/f")
 	must(t, readErr, err)
-	if _, err := unix.Getxattr(r.root+"/f", "user.a", nil); (hasXattrs && err != nil) || info.Mode() != 0o640 || strings.Count(string(content), "\n") != 16 {
+	if _, err := unix.Getxattr(r.root+"/f", "user.a", nil); (hasXattrs && err != nil) || info.Mode() != 0o640 ||
+		strings.Count(string(content), "\n") != 16 {
 		t.Errorf("mode %v, attribute %v, content %q", info.Mode(), err, content)
 	}
 }
 
 func TestValidationPrecedesTheChange(t *testing.T) {
 	r := newRig(t, "a\n")
-	r.Refuse(t, "lines", `{"path":"/f","line":"secret","validate":["sh","-c","tail -1 %s; false"]}`, "was not changed: sh ended with status 1: ***")
+	r.Refuse(t, "lines", `{"path":"/f","line":"secret","validate":["sh","-c","tail -1 %s; false"]}`,
+		"was not changed: sh ended with status 1: ***")
 	r.expect(t, "a\n")
 	r.Install(t, "lines", "x", `{"path":"/f","line":"x","validate":["sh","-c","grep meanwhile %s || echo meanwhile >>f"]}`)
 	r.expect(t, "a\nmeanwhile\nx\n")
@@ -227,17 +238,24 @@ func TestNewKeyDoesNotContinueAnUnfinishedValue(t *testing.T) {
 	const content = "[s]\na=1 \\\n"
 	r := newRig(t, content)
 	for _, section := range []string{"s", "new"} {
-		r.Refuse(t, "ini", `{"path":"/f","section":"`+section+`","key":"k","value":"2"}`, "line 2 of /f ends with a backslash")
+		r.Refuse(t, "ini", `{"path":"/f","section":"`+section+`","key":"k","value":"2"}`,
+			"line 2 of /f ends with a backslash")
 	}
 	r.expect(t, content)
 }
 
 func TestUnsuitableFilesAreRefused(t *testing.T) {
 	r := newRig(t, "\xff\xfea\x00")
-	must(t, unix.Mkfifo(r.root+"/pipe", 0o600), os.Symlink("gone", r.root+"/link"), os.WriteFile(r.root+"/huge", nil, 0o600), os.Truncate(r.root+"/huge", 1<<36))
+	must(t, unix.Mkfifo(r.root+"/pipe", 0o600), os.Symlink("gone", r.root+"/link"),
+		os.WriteFile(r.root+"/huge", nil, 0o600), os.Truncate(r.root+"/huge", 1<<36))
 	must(t, os.WriteFile(r.root+"/mac", []byte("a\rb\r"), 0o600))
 	for name, text := range map[string]string{
-		"f": "UTF-16", "mac": "carriage returns", "pipe": "not a regular", "link": "follow the link", "huge": "larger than", "gone": "create is false",
+		"f":    "UTF-16",
+		"mac":  "carriage returns",
+		"pipe": "not a regular",
+		"link": "follow the link",
+		"huge": "larger than",
+		"gone": "create is false",
 	} {
 		r.Refuse(t, "lines", `{"path":"/`+name+`","line":"x","create":false}`, text)
 	}
@@ -254,7 +272,8 @@ func TestWatchFollowsChangedLink(t *testing.T) {
 		_ = r.Get("hosts").(resource.Watcher).Watch(ctx, []string{"db"}, func(id string) { events <- id })
 	})
 	for _, name := range []string{"/f", "/g"} {
-		must(t, os.WriteFile(r.root+name, nil, 0o600), os.Remove(r.root+"/etc/hosts"), os.Symlink(".."+name, r.root+"/etc/hosts"))
+		must(t, os.WriteFile(r.root+name, nil, 0o600), os.Remove(r.root+"/etc/hosts"),
+			os.Symlink(".."+name, r.root+"/etc/hosts"))
 		for seen := 0; seen < 20; { // more than the link causes
 			select {
 			case <-events:
@@ -269,14 +288,18 @@ func TestWatchFollowsChangedLink(t *testing.T) {
 func TestWatchFollowsLinkThatChangesWhileItBegins(t *testing.T) {
 	r := newRig(t, "")
 	relink := sync.OnceValue(func() error {
-		return errors.Join(os.WriteFile(r.root+"/g", nil, 0o600), os.Remove(r.root+"/etc/hosts"), os.Symlink("../g", r.root+"/etc/hosts"))
+		return errors.Join(os.WriteFile(r.root+"/g", nil, 0o600), os.Remove(r.root+"/etc/hosts"),
+			os.Symlink("../g", r.root+"/etc/hosts"))
 	})
-	m, err := sys.New(sys.Options{Root: r.root, Before: func(_ sys.Op, name string) error {
-		if name == "/f" { // the old link has been followed
-			return relink()
-		}
-		return nil
-	}})
+	m, err := sys.New(sys.Options{
+		Root: r.root,
+		Before: func(_ sys.Op, name string) error {
+			if name == "/f" { // the old link has been followed
+				return relink()
+			}
+			return nil
+		},
+	})
 	must(t, err)
 	defer m.Close()
 	e, err := textfile.NewEditor(m, t.TempDir())

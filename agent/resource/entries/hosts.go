@@ -123,7 +123,9 @@ func (k hosts) Plan(ctx context.Context, id string, a *collection.HostsEntry) (r
 		}
 	}
 	edit := func() error {
-		return k.editor.Edit(ctx, hostsPart(id), func(old []string) []string { return rewriteHosts(old, wanted, append([]string{a.Name}, aliases...)) })
+		return k.editor.Edit(ctx, hostsPart(id), func(old []string) []string {
+			return rewriteHosts(old, wanted, append([]string{a.Name}, aliases...))
+		})
 	}
 	var exclusive []string
 	switch {

@@ -15,7 +15,8 @@ import (
 
 type ini struct{ editor *textfile.Editor }
 
-// findKey returns the assignments of a key in all sections of a name, and the last key or heading of these sections, or nil.
+// findKey returns the assignments of a key in all sections of a name, and the last key or heading of these sections, or
+// nil.
 func findKey(all []statement, section, key string) (found []statement, last *statement) {
 	for i, s := range all {
 		if s.section == section {
@@ -51,7 +52,9 @@ func iniPart(id string) textfile.Part {
 			if section != "" {
 				return len(lines), "[" + section + "]"
 			}
-			if i := slices.IndexFunc(lines, func(line string) bool { return strings.HasPrefix(strings.TrimSpace(line), "[") }); i >= 0 {
+			if i := slices.IndexFunc(lines, func(line string) bool {
+				return strings.HasPrefix(strings.TrimSpace(line), "[")
+			}); i >= 0 {
 				return i, ""
 			}
 			return len(lines), ""
@@ -89,13 +92,15 @@ func (k ini) Read(_ context.Context, id string) (resource.State, error) {
 }
 
 // dropIn matches the path of a file that adds to a unit of systemd.
-var dropIn = regexp.MustCompile(`[./](service|socket|timer|path|mount|automount|swap|slice|scope|target|network|conf)\.d/[^/]+\.conf$`)
+var dropIn = regexp.MustCompile(
+	`[./](service|socket|timer|path|mount|automount|swap|slice|scope|target|network|conf)\.d/[^/]+\.conf$`)
 
-// inEffect returns the assignments after the last reset, which is an empty assignment that empties a list. In a drop-in file of systemd
-// the list may come from another file, so there a reset needs no assignment after it.
+// inEffect returns the assignments after the last reset, which is an empty assignment that empties a list. In a drop-in
+// file of systemd the list may come from another file, so there a reset needs no assignment after it.
 func inEffect(found []statement, file, value string) []statement {
 	for i, s := range slices.Backward(found) {
-		if s.value == "" && (i < len(found)-1 || (value != "" && strings.Contains(file, "/systemd/") && dropIn.MatchString(file))) {
+		if s.value == "" &&
+			(i < len(found)-1 || (value != "" && strings.Contains(file, "/systemd/") && dropIn.MatchString(file))) {
 			return found[i+1:]
 		}
 	}
@@ -107,10 +112,12 @@ func checkExtent(file string, all, changed []statement) error {
 	for _, s := range changed {
 		switch {
 		case s.doubtful > 0:
-			return fmt.Errorf("%w: %s is indented deeper than the key above it, so it may continue its value: align or remove it",
+			return fmt.Errorf(
+				"%w: %s is indented deeper than the key above it, so it may continue its value: align or remove it",
 				errAmbiguous, nameLines(file, []int{s.doubtful}))
 		case s.isOpen():
-			return fmt.Errorf("%w: the value in %s has no closing quote or bracket: put it on one line, or describe the whole file",
+			return fmt.Errorf(
+				"%w: the value in %s has no closing quote or bracket: put it on one line, or describe the whole file",
 				errAmbiguous, nameLines(file, s.indexes))
 		}
 	}
@@ -129,8 +136,11 @@ func (k ini) Plan(ctx context.Context, id string, a *collection.INIKey) (resourc
 	lines, err := k.editor.Lines(textfile.AllLines(p.Path))
 	all := scanStatements(lines)
 	found, _ := findKey(all, a.Section, a.Key)
-	if other := slices.DeleteFunc(slices.Clone(all), func(s statement) bool { return !s.mayBe(a.Section, a.Key) }); len(other) > 0 && len(found) == 0 {
-		reason := nameLines(p.Path, indexesOf(other)) + " may be this key in another spelling: state it as the file does, or use lines"
+	if other := slices.DeleteFunc(slices.Clone(all), func(s statement) bool {
+		return !s.mayBe(a.Section, a.Key)
+	}); len(other) > 0 && len(found) == 0 {
+		reason := nameLines(p.Path, indexesOf(other)) +
+			" may be this key in another spelling: state it as the file does, or use lines"
 		return textfile.Ineffective(reason), func() error { return fmt.Errorf("%w: %s", errAmbiguous, reason) }, err
 	}
 	if a.Ensure == resource.Absent {
@@ -190,7 +200,8 @@ func (k ini) add(ctx context.Context, p textfile.Part, a *collection.INIKey, lin
 			continue
 		}
 		if endsWithBackslash(lines[at-1]) {
-			return fmt.Errorf("%w: line %d of %s ends with a backslash, so a new line would continue it: remove the backslash", errAmbiguous, at, p.Path)
+			return fmt.Errorf("%w: line %d of %s ends with a backslash, so a new line would continue it: remove the backslash",
+				errAmbiguous, at, p.Path)
 		}
 		if heading == "" {
 			indent = indentation(lines[s.indexes[0]])

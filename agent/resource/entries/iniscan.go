@@ -14,7 +14,8 @@ func splitKey(line string) (key, value string) {
 	return strings.TrimSpace(key), strings.TrimSpace(value)
 }
 
-// endsWithBackslash reports whether the next line continues a value. Without the space, the backslash may as well end a path of Windows.
+// endsWithBackslash reports whether the next line continues a value. Without the space, the backslash may as well end a
+// path of Windows.
 func endsWithBackslash(line string) bool { return strings.HasSuffix(line, ` \`) }
 
 func indentation(line string) string { return line[:len(line)-len(strings.TrimLeft(line, " \t"))] }
@@ -32,8 +33,8 @@ type statement struct {
 
 func (s *statement) last() int { return s.indexes[len(s.indexes)-1] }
 
-// continuesWith reports whether a line belongs to the value. A line that is indented deeper than the key does, as for Python's
-// configparser, unless it looks like a key itself: files of Samba and git mix indentations.
+// continuesWith reports whether a line belongs to the value. A line that is indented deeper than the key does, as for
+// Python's configparser, unless it looks like a key itself: files of Samba and git mix indentations.
 func (s *statement) continuesWith(lines []string, i int, afterBlank bool) bool {
 	first := lines[s.indexes[0]]
 	previous := lines[s.last()]
@@ -57,7 +58,8 @@ func (s *statement) continuesWith(lines []string, i int, afterBlank bool) bool {
 func (s *statement) isOpen() bool {
 	for _, pair := range []string{"[]", "{}", "()", `""`, "''"} {
 		if rest, opens := strings.CutPrefix(s.value, pair[:1]); opens {
-			return !strings.Contains(rest, pair[1:]) || (strings.HasPrefix(rest, pair) && pair[0] == pair[1] && strings.Count(s.value, pair+pair[:1]) < 2)
+			return !strings.Contains(rest, pair[1:]) ||
+				(strings.HasPrefix(rest, pair) && pair[0] == pair[1] && strings.Count(s.value, pair+pair[:1]) < 2)
 		}
 	}
 	return false
@@ -96,14 +98,15 @@ const maxValue = 17 << 10
 // foldName returns the same string for names that some programs take for one, as MySQL and configparser do.
 func foldName(name string) string { return strings.ReplaceAll(strings.ToLower(name), "-", "_") }
 
-// mayBe reports whether some programs read a statement as the key of a section, although it is spelled differently. Outside of sections
-// the case counts, as in http_proxy and HTTP_PROXY.
+// mayBe reports whether some programs read a statement as the key of a section, although it is spelled differently.
+// Outside of sections the case counts, as in http_proxy and HTTP_PROXY.
 func (s *statement) mayBe(section, key string) bool {
 	if s.key == "" || (s.section == section && s.key == key) || !strings.EqualFold(s.section, section) {
 		return false
 	}
 	name := strings.TrimPrefix(s.key, "export ")
-	if before, after, found := strings.Cut(name, ":"); found && !strings.Contains(key, ":") && (s.value == "" || indentation(after) != "") {
+	if before, after, found := strings.Cut(name, ":"); found && !strings.Contains(key, ":") &&
+		(s.value == "" || indentation(after) != "") {
 		name = strings.TrimSpace(before)
 	}
 	return name == key || (section != "" && foldName(name) == foldName(key))

@@ -17,10 +17,12 @@ type lines struct{ editor *textfile.Editor }
 func (k lines) set(id string, a *collection.Line) (*set, error) {
 	file, name, _ := strings.Cut(id, "#")
 	s := &set{
-		editor: k.editor, absent: a.Ensure == resource.Absent,
+		editor: k.editor,
+		absent: a.Ensure == resource.Absent,
 		part: textfile.Part{
-			Path: file, Validate: validator(k.editor, a.Validator, a.Line),
-			Place: func(lines []string) (int, string) { return placeLine(lines, a), "" },
+			Path:     file,
+			Validate: validator(k.editor, a.Validator, a.Line),
+			Place:    func(lines []string) (int, string) { return placeLine(lines, a), "" },
 		},
 		identity: func(line string) string { return line },
 		same:     func(string, string) bool { return true },
@@ -79,7 +81,8 @@ func (k lines) Parts(_ context.Context, id string, a *collection.Line) ([]textfi
 	return s.parts(), nil
 }
 
-// Read returns no text, which may be secret. It ignores the pattern, with which a reader could guess the content of any file.
+// Read returns no text, which may be secret. It ignores the pattern, with which a reader could guess the content of any
+// file.
 func (k lines) Read(_ context.Context, id string) (resource.State, error) {
 	s, err := k.set(id, new(collection.Line))
 	if err != nil {
@@ -117,11 +120,14 @@ func (k lines) Plan(ctx context.Context, id string, a *collection.Line) (resourc
 				errAmbiguous, nameLines(a.Path, indexes))
 		}
 		if i := findUnintendedBlock(all, a); i >= 0 && len(indexes) == 0 && !s.absent {
-			return fmt.Errorf("%w: a new line at its end would be in the block that starts in %s: state an anchor that matches with before or after",
+			return fmt.Errorf("%w: a new line at its end would be in the block that starts in %s: "+
+				"state an anchor that matches with before or after",
 				errAmbiguous, nameLines(a.Path, []int{i}))
 		}
-		if at := placeLine(all, a); len(indexes) == 0 && !s.absent && at > 0 && endsWithBackslash(all[at-1]) && !isContinuation(a.Line) {
-			return fmt.Errorf("%w: %s ends with a backslash, so the new line would continue it: state another anchor, or indent the line if you mean that",
+		if at := placeLine(all, a); len(indexes) == 0 && !s.absent && at > 0 &&
+			endsWithBackslash(all[at-1]) && !isContinuation(a.Line) {
+			return fmt.Errorf("%w: %s ends with a backslash, so the new line would continue it: state another anchor, "+
+				"or indent the line if you mean that",
 				errAmbiguous, nameLines(a.Path, []int{at - 1}))
 		}
 		if err := prepareNew(ctx, k.editor, &s.part, a.Create, a.Owner, a.Mode); err != nil {

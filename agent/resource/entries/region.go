@@ -8,8 +8,10 @@ import (
 	"github.com/muster-hq/muster/internal/collection"
 )
 
-// blockStart matches a line that changes the meaning of all lines up to the next such line: a section, or Match and Host of OpenSSH.
-var blockStart = regexp.MustCompile(`^\s*(\[[^]\s][^]]*]+\s*([#;].*)?$|(Host|Match)\s|(?i:match\s+(all|user|group|host|address|local\w+)\b))`)
+// blockStart matches a line that changes the meaning of all lines up to the next such line: a section, or Match and
+// Host of OpenSSH.
+var blockStart = regexp.MustCompile(
+	`^\s*(\[[^]\s][^]]*]+\s*([#;].*)?$|(Host|Match)\s|(?i:match\s+(all|user|group|host|address|local\w+)\b))`)
 
 func isComment(line string) bool {
 	line = strings.TrimSpace(line)
@@ -24,8 +26,8 @@ type region struct {
 
 func (r region) contains(i int) bool { return r.from <= i && i < r.to }
 
-// findRegion returns the region of a line. Lines that it replaces are no anchors. An anchor that matches the line itself only places
-// it, since two such lines could not both be first.
+// findRegion returns the region of a line. Lines that it replaces are no anchors. An anchor that matches the line
+// itself only places it, since two such lines could not both be first.
 func findRegion(lines []string, a *collection.Line, replaced func(line string) bool) region {
 	r := region{to: len(lines)}
 	pattern := regexp.MustCompile(a.After + a.Before) // one is empty, the other valid
@@ -60,8 +62,9 @@ func spansBlocks(lines []string, indexes []int) bool {
 	return false
 }
 
-// findUnintendedBlock returns the index of the last block's start if a new line would be appended to that block although it is hardly
-// meant for it, or -1: its anchor is missing, or it has none and the block is a condition of sshd.
+// findUnintendedBlock returns the index of the last block's start if a new line would be appended to that block
+// although it is hardly meant for it, or -1: its anchor is missing, or it has none and the block is a condition of
+// sshd.
 func findUnintendedBlock(lines []string, a *collection.Line) int {
 	if isComment(a.Line) || blockStart.MatchString(a.Line) || placeLine(lines, a) < len(lines) {
 		return -1
@@ -72,7 +75,8 @@ func findUnintendedBlock(lines []string, a *collection.Line) int {
 		}
 		words := strings.Fields(strings.ToLower(line))
 		condition := words[0] == "match" && !slices.Equal(words, []string{"match", "all"})
-		if (a.After == "" && condition && indentation(a.Line) == "") || (a.After != "" && !slices.ContainsFunc(lines, regexp.MustCompile(a.After).MatchString)) {
+		if (a.After == "" && condition && indentation(a.Line) == "") ||
+			(a.After != "" && !slices.ContainsFunc(lines, regexp.MustCompile(a.After).MatchString)) {
 			return i
 		}
 		break

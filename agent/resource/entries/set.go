@@ -12,8 +12,9 @@ import (
 	"github.com/muster-hq/muster/agent/resource/textfile"
 )
 
-// set is lines that their resource's id does not identify. A note, the claims, says which resource has added which line. So a line is
-// removed when its resource states another one, and a line of two resources stays until both are gone.
+// set is lines that their resource's id does not identify. A note, the claims, says which resource has added which
+// line. So a line is removed when its resource states another one, and a line of two resources stays until both are
+// gone.
 type set struct {
 	editor   *textfile.Editor
 	part     textfile.Part
@@ -141,7 +142,8 @@ func (s *set) rewrite(old []string) (lines []string) {
 	return append(lines, missing...)
 }
 
-// compare returns the current lines and their difference. differs adds the attribute if there are lines, but the wrong ones.
+// compare returns the current lines and their difference. differs adds the attribute if there are lines, but the wrong
+// ones.
 func (s *set) compare(differs func(d *resource.Diff, old []string)) (old []string, d resource.Diff, err error) {
 	old, err = s.editor.Lines(s.part)
 	unclaimed := func(line string) bool { return s.shared[s.digest(line)] && !s.mine[s.digest(line)] }
@@ -185,7 +187,9 @@ func (s *set) apply(ctx context.Context, old []string) error {
 	}
 	err := s.editor.Edit(ctx, s.part, s.rewrite)
 	if _, refused := errors.AsType[*resource.ExitError](err); refused {
-		return errors.Join(err, s.editor.Edit(ctx, s.claims, func(all []string) []string { return all[:min(len(s.mine), len(all))] }))
+		return errors.Join(err, s.editor.Edit(ctx, s.claims, func(all []string) []string {
+			return all[:min(len(s.mine), len(all))]
+		}))
 	}
 	if err != nil || len(claims) == len(s.mine) {
 		return err

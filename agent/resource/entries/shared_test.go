@@ -48,8 +48,10 @@ func TestCorrectionDoesNotCreateAFileThatWasFound(t *testing.T) {
 
 func TestDroppedEntryGivesNoAccessBack(t *testing.T) {
 	for _, c := range []edit{
-		{"absent", "sshkeys", `{"user":"app","ensure":"absent","keys":["` + keyA + `"]}`, keyA + "\n" + keyB + "\n", keyB + "\n"},
-		{"exclusive", "sshkeys", `{"user":"app","exclusive":true,"keys":["` + keyB + `"]}`, keyA + "\n" + keyB + "\n", keyB + "\n"},
+		{"absent", "sshkeys", `{"user":"app","ensure":"absent","keys":["` + keyA + `"]}`,
+			keyA + "\n" + keyB + "\n", keyB + "\n"},
+		{"exclusive", "sshkeys", `{"user":"app","exclusive":true,"keys":["` + keyB + `"]}`,
+			keyA + "\n" + keyB + "\n", keyB + "\n"},
 		{"restricted", "sshkeys", `{"user":"app","keys":["restrict ` + keyA + `"]}`, keyA + "\n", "restrict " + keyA + "\n"},
 		{"added", "sshkeys", `{"user":"app","keys":["` + keyA + `"]}`, keyB + "\n", keyB + "\n"},
 		{"line", "lines", `{"path":"/f","match":"^eve ","ensure":"absent"}`, "eve ALL\nbob ALL\n", "bob ALL\n"},

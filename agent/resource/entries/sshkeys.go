@@ -23,7 +23,8 @@ type keyCollection struct {
 	kind sshKeys
 }
 
-// Claim implements resource.Claimer, so that an exclusive set keeps keys which were there before another set stated them.
+// Claim implements resource.Claimer, so that an exclusive set keeps keys which were there before another set stated
+// them.
 func (c keyCollection) Claim(ctx context.Context, id string, want json.RawMessage) error {
 	var a collection.SSHKeys
 	if err := collection.Decode(id, want, &a); err != nil || a.Ensure == resource.Absent {
@@ -56,8 +57,17 @@ func (k sshKeys) set(ctx context.Context, id string, a *collection.SSHKeys) (*se
 		return nil, err
 	}
 	s := &set{
-		editor: k.editor, absent: a.Ensure == resource.Absent, protects: named, same: sameKey,
-		part: textfile.Part{Path: path.Join(user.Home, ".ssh/authorized_keys"), Perm: 0o600, Owner: &user, Revokes: true, Complete: !named},
+		editor:   k.editor,
+		absent:   a.Ensure == resource.Absent,
+		protects: named,
+		same:     sameKey,
+		part: textfile.Part{
+			Path:     path.Join(user.Home, ".ssh/authorized_keys"),
+			Perm:     0o600,
+			Owner:    &user,
+			Revokes:  true,
+			Complete: !named,
+		},
 		identity: func(line string) string {
 			key, _ := collection.ParseAuthorizedKey(line)
 			return key.Data
@@ -112,7 +122,9 @@ func (k sshKeys) Read(ctx context.Context, id string) (resource.State, error) {
 func (k sshKeys) Plan(ctx context.Context, id string, a *collection.SSHKeys) (resource.Diff, func() error, error) {
 	s, err := k.set(ctx, id, a)
 	if err != nil || s == nil {
-		return textfile.Presence(a.Ensure, false), func() error { return fmt.Errorf("user %s does not exist or has no home: declare it", a.User) }, err
+		return textfile.Presence(a.Ensure, false), func() error {
+			return fmt.Errorf("user %s does not exist or has no home: declare it", a.User)
+		}, err
 	}
 	old, d, err := s.compare(func(d *resource.Diff, old []string) { d.Add("keys", a.Keys, reportedKeys(old)) })
 	var modes map[string]uint32
@@ -140,9 +152,10 @@ func (k sshKeys) Plan(ctx context.Context, id string, a *collection.SSHKeys) (re
 	}, err
 }
 
-// checkAccess returns new modes for a file of keys, its directory and the home, as far as others than the owner may write to them.
-// obstacle is a reason to ignore the keys that the agent does not remove: the user may have moved somebody else's file there, and a home
-// of root may be shared. sshd reads the keys as their user, so what belongs to root must be open to others.
+// checkAccess returns new modes for a file of keys, its directory and the home, as far as others than the owner may
+// write to them. obstacle is a reason to ignore the keys that the agent does not remove: the user may have moved
+// somebody else's file there, and a home of root may be shared. sshd reads the keys as their user, so what belongs to
+// root must be open to others.
 func (k sshKeys) checkAccess(file string, user *sys.User) (modes map[string]uint32, obstacle, _ error) {
 	modes = map[string]uint32{}
 	home := path.Dir(k.editor.Machine.RealPath(path.Dir(file)))
@@ -156,7 +169,8 @@ func (k sshKeys) checkAccess(file string, user *sys.User) (modes map[string]uint
 		}
 		other := int(info.UID) != user.UID && !k.editor.Machine.Unprivileged()
 		if other && (info.UID != 0 || info.Perm&0o055 == 0) {
-			obstacle = fmt.Errorf("sshd ignores %s because of the owner of %s: review it, and use chown %s", file, name, user.Name)
+			obstacle = fmt.Errorf("sshd ignores %s because of the owner of %s: review it, and use chown %s",
+				file, name, user.Name)
 		}
 		switch {
 		case info.Perm&0o022 == 0:

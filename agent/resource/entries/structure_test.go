@@ -12,12 +12,16 @@ func anchoredEdits() []edit {
 	const password = `{"path":"/f","match":"^#?Password ","line":"Password no","before":"^Match "}`
 	const port = `{"path":"/f","match":"^port","line":"port=2","after":"^\\[b]"}`
 	return []edit{
-		{"same line in a block", "lines", password, "#Password yes\nMatch User b\nPassword no\n", "Password no\nMatch User b\nPassword no\n"},
-		{"other line in a block", "lines", password, "a\nMatch User b\nPassword yes\n", "a\nPassword no\nMatch User b\nPassword yes\n"},
+		{"same line in a block", "lines", password, "#Password yes\nMatch User b\nPassword no\n",
+			"Password no\nMatch User b\nPassword no\n"},
+		{"other line in a block", "lines", password, "a\nMatch User b\nPassword yes\n",
+			"a\nPassword no\nMatch User b\nPassword yes\n"},
 		{"no pattern", "lines", `{"path":"/f","line":"x","before":"^Match "}`, "Match all\nx\n", "x\nMatch all\nx\n"},
 		{"section", "lines", port, "[a]\nport=1\n[b]\nk=1\n[c]\nport=1\n", "[a]\nport=1\n[b]\nport=2\nk=1\n[c]\nport=1\n"},
-		{"absent in a section", "lines", `{"ensure":"absent",` + port[1:], "[a]\nport=1\n[b]\nport=1\n", "[a]\nport=1\n[b]\n"},
-		{"moved up", "lines", `{"path":"/f","match":"^x","line":"x2","before":"^exit"}`, "a\nexit\nb\nx1\n", "a\nx2\nexit\nb\n"},
+		{"absent in a section", "lines", `{"ensure":"absent",` + port[1:],
+			"[a]\nport=1\n[b]\nport=1\n", "[a]\nport=1\n[b]\n"},
+		{"moved up", "lines", `{"path":"/f","match":"^x","line":"x2","before":"^exit"}`,
+			"a\nexit\nb\nx1\n", "a\nx2\nexit\nb\n"},
 		{"moved down", "lines", `{"path":"/f","line":"x","after":"^a"}`, "x\na\nb\n", "a\nx\nb\n"},
 		{"part of a long line", "lines", `{"path":"/f","line":"-c \\","after":"^a"}`, "a \\\n-b\n", "a \\\n-c \\\n-b\n"},
 		{"anchor is replaced", "lines", `{"path":"/f","match":"^#?x","line":"x2","after":"^#x"}`, "x1\n#x\nb\n", "x2\nb\n"},
@@ -120,7 +124,8 @@ func TestAliasThatAnEditAddsOrDropsReturnsToItsLine(t *testing.T) {
 func TestHomeThatOthersMayWriteIsCorrectedUnlessItIsShared(t *testing.T) {
 	r := newRig(t, "")
 	want := `{"user":"app","keys":["` + keyA + `"]}`
-	must(t, os.Mkdir(r.root+"/home", 0o755), os.WriteFile(r.root+"/etc/passwd", fmt.Appendf(nil, "app:x:%d:%d::/home:/bin/sh\n", os.Getuid(), os.Getgid()), 0o644))
+	must(t, os.Mkdir(r.root+"/home", 0o755),
+		os.WriteFile(r.root+"/etc/passwd", fmt.Appendf(nil, "app:x:%d:%d::/home:/bin/sh\n", os.Getuid(), os.Getgid()), 0o644))
 	installed := r.Install(t, "sshkeys", "x", want)
 	must(t, os.Chmod(r.root+"/home", 0o777))
 	installed.Repair(t, "present")

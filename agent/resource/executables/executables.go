@@ -125,7 +125,9 @@ func (c *Collection) RunScript(ctx context.Context, script string, args Args) (r
 }
 
 // Stream runs a program like Act, and writes both its outputs to live. An exit status other than 0 is no error.
-func (c *Collection) Stream(ctx context.Context, argv []string, account, script string, live io.Writer) (sys.Result, error) {
+func (c *Collection) Stream(
+	ctx context.Context, argv []string, account, script string, live io.Writer,
+) (sys.Result, error) {
 	cmd, err := c.command(ctx, Args{Argv: argv, User: account})
 	if err != nil {
 		return sys.Result{}, err
@@ -139,7 +141,8 @@ func (c *Collection) run(ctx context.Context, cmd sys.Command, args Args) (resou
 	if args.Timeout > 0 {
 		limit := time.Duration(args.Timeout * float64(time.Second))
 		var cancel context.CancelFunc
-		ctx, cancel = context.WithTimeoutCause(ctx, limit, fmt.Errorf("it ran longer than its timeout of %v: %w", limit, context.DeadlineExceeded))
+		ctx, cancel = context.WithTimeoutCause(ctx, limit,
+			fmt.Errorf("it ran longer than its timeout of %v: %w", limit, context.DeadlineExceeded))
 		defer cancel()
 	}
 	r, err := c.sys.Run(ctx, cmd)

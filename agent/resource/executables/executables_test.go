@@ -60,7 +60,8 @@ func TestNonZeroExitReturnsExitErrorAndOutput(t *testing.T) {
 	c, _ := collection(t, "echo out; seq 1 3000 >&2; echo last words >&2; exit 3")
 	out, err := run(t, c, "")
 	var exit *resource.ExitError
-	if !errors.As(err, &exit) || exit.Code != 3 || !strings.HasSuffix(exit.Stderr, "last words\n") || len(exit.Stderr) > 2048 {
+	if !errors.As(err, &exit) || exit.Code != 3 ||
+		!strings.HasSuffix(exit.Stderr, "last words\n") || len(exit.Stderr) > 2048 {
 		t.Errorf("error = %v", err)
 	}
 	if out.ExitCode != 3 || out.Stdout != "out\n" || !strings.HasPrefix(out.Stderr, "1\n") {
@@ -74,7 +75,8 @@ func TestTimeout(t *testing.T) {
 	for limit := 300 * time.Millisecond; ; limit *= 4 { // a busy machine may not reach the first line in time
 		start := time.Now()
 		out, err := run(t, c, fmt.Sprintf(`{"timeout":%g}`, limit.Seconds()))
-		if !errors.Is(err, context.DeadlineExceeded) || errors.As(err, &exit) || !strings.Contains(err.Error(), "longer than its timeout of "+limit.String()) {
+		if !errors.Is(err, context.DeadlineExceeded) || errors.As(err, &exit) ||
+			!strings.Contains(err.Error(), "longer than its timeout of "+limit.String()) {
 			t.Errorf("error = %v", err)
 		}
 		if elapsed := time.Since(start); elapsed > limit+time.Minute {
@@ -109,7 +111,8 @@ func TestInvalidArgumentsAreRefused(t *testing.T) {
 			t.Errorf("Act(%s) = %v, want %q", args, err, text)
 		}
 	}
-	if _, err := c.Act(t.Context(), "/srv/run.sh", resource.Action{Verb: "start"}); err == nil || !strings.Contains(err.Error(), `knows "run"`) {
+	if _, err := c.Act(t.Context(), "/srv/run.sh", resource.Action{Verb: "start"}); err == nil ||
+		!strings.Contains(err.Error(), `knows "run"`) {
 		t.Errorf("Act(start) = %v", err)
 	}
 	if _, err := os.Stat(dir + "/ran"); err == nil {
@@ -124,7 +127,8 @@ func TestInvalidArgumentsAreRefused(t *testing.T) {
 
 func TestDoneReturnsErrOutcomeUnknown(t *testing.T) {
 	c, _ := collection(t, "")
-	if _, err := c.Done(t.Context(), "/srv/run.sh", resource.Action{Verb: "run"}, 1); !errors.Is(err, resource.ErrOutcomeUnknown) {
+	if _, err := c.Done(t.Context(), "/srv/run.sh", resource.Action{Verb: "run"},
+		1); !errors.Is(err, resource.ErrOutcomeUnknown) {
 		t.Errorf("Done = %v", err)
 	}
 	if s, err := c.Read(t.Context(), "/srv/run.sh"); err != nil || s["present"] != true {

@@ -27,7 +27,10 @@ func TestRunAsOtherUser(t *testing.T) {
 		t.Fatal(err)
 	}
 	c := executables.New(m, executables.Options{})
-	out, err := c.Act(t.Context(), "id", resource.Action{Verb: "run", Args: json.RawMessage(`{"argv":["sh","-c","id -un; id -Gn; echo $HOME"],"user":"nobody"}`)})
+	out, err := c.Act(t.Context(), "id", resource.Action{
+		Verb: "run",
+		Args: json.RawMessage(`{"argv":["sh","-c","id -un; id -Gn; echo $HOME"],"user":"nobody"}`),
+	})
 	if err != nil || !strings.HasPrefix(out.Stdout, "nobody\nnogroup\n/nonexistent\n") {
 		t.Errorf("Act = %+v, %v", out, err)
 	}

@@ -68,7 +68,8 @@ func (c *Collection) isPrivate(real string) bool {
 		if at, err := filepath.EvalSymlinks(dir); err == nil {
 			dir = at
 		}
-		if rel, err := filepath.Rel(dir, real); err == nil && rel != ".." && !strings.HasPrefix(rel, ".."+string(os.PathSeparator)) {
+		if rel, err := filepath.Rel(dir, real); err == nil && rel != ".." &&
+			!strings.HasPrefix(rel, ".."+string(os.PathSeparator)) {
 			return true
 		}
 	}

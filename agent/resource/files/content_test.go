@@ -78,8 +78,15 @@ func TestReadContent(t *testing.T) {
 			}
 		}
 		for name, want := range map[string]error{
-			"/none": fs.ErrNotExist, "/state/keys": resource.ErrPrivate, "/sly": resource.ErrPrivate, "/pipe": sys.ErrNotRegular, "/state": sys.ErrNotRegular,
-			"/../x": resource.ErrInvalidName, "//text": resource.ErrInvalidName, "/a/./b": resource.ErrInvalidName, "/x\x00y": resource.ErrInvalidName,
+			"/none":       fs.ErrNotExist,
+			"/state/keys": resource.ErrPrivate,
+			"/sly":        resource.ErrPrivate,
+			"/pipe":       sys.ErrNotRegular,
+			"/state":      sys.ErrNotRegular,
+			"/../x":       resource.ErrInvalidName,
+			"//text":      resource.ErrInvalidName,
+			"/a/./b":      resource.ErrInvalidName,
+			"/x\x00y":     resource.ErrInvalidName,
 		} {
 			if p, err := c.ReadContent(t.Context(), at+name, 0, 10); !errors.Is(err, want) {
 				t.Errorf("root %t, %q: %q, %v; want %v", root, name, p.Data, err, want)
@@ -119,7 +126,13 @@ func TestReadContentOfProc(t *testing.T) {
 	if err := os.Symlink("/proc/self", sly); err != nil {
 		t.Fatal(err)
 	}
-	for _, name := range []string{"/proc/self/environ", "/proc/" + strconv.Itoa(os.Getpid()) + "/environ", "/proc/self/mem", "/proc/thread-self/environ", sly + "/environ"} {
+	for _, name := range []string{
+		"/proc/self/environ",
+		"/proc/" + strconv.Itoa(os.Getpid()) + "/environ",
+		"/proc/self/mem",
+		"/proc/thread-self/environ",
+		sly + "/environ",
+	} {
 		if p, err := c.ReadContent(t.Context(), name, 0, 10); !errors.Is(err, resource.ErrPrivate) {
 			t.Errorf("%s: %q, %v", name, p.Data, err)
 		}

@@ -42,7 +42,8 @@ type Options struct {
 	Private []string
 	// Contents returns a content by its SHA-256, for Want.Digest. Nil: files are described with their content only.
 	Contents func(digest string) ([]byte, error)
-	// Validate returns an error unless a program accepts a new content of a file. Nil, for simulated machines, accepts all.
+	// Validate returns an error unless a program accepts a new content of a file. Nil, for simulated machines, accepts
+	// all.
 	Validate func(ctx context.Context, argv []string, name string, content []byte) error
 }
 
@@ -73,8 +74,8 @@ const defaultPerm = 0o644
 type Want struct {
 	// Ensure is "present" or "absent".
 	Ensure string `json:"ensure"`
-	// Content is the file's text; ContentBase64 is for binary files; Digest is the SHA-256 of a content that the agent has. Only one may
-	// be stated.
+	// Content is the file's text; ContentBase64 is for binary files; Digest is the SHA-256 of a content that the agent
+	// has. Only one may be stated.
 	Content       *string `json:"content"`
 	ContentBase64 *string `json:"contentBase64"`
 	Digest        string  `json:"digest"`
@@ -317,7 +318,8 @@ func (c *Collection) change(ctx context.Context, id string, w wanted, d resource
 	return err
 }
 
-// inherited returns the stated attributes, and for the others those of the existing file, unless its user would gain something by them.
+// inherited returns the stated attributes, and for the others those of the existing file, unless its user would gain
+// something by them.
 func (c *Collection) inherited(id string, stated posix.Stated, i sys.Info) sys.Attr {
 	a := stated.Attr(i.Perm)
 	if c.sys.Unprivileged() {

@@ -60,7 +60,10 @@ func TestSuite(t *testing.T) { suite(t, resourcetest.RunWithoutFaults) }
 func suite(t *testing.T, run resourcetest.Runner) {
 	c, dir := collection(t, sys.Options{})
 	run(t, c, resourcetest.Case{
-		ID: "/etc/app/conf", Want: `{"content":"a\n","mode":"640"}`, Other: `{"content":"b","mode":"4755"}`, Absent: `{"ensure":"absent"}`,
+		ID:     "/etc/app/conf",
+		Want:   `{"content":"a\n","mode":"640"}`,
+		Other:  `{"content":"b","mode":"4755"}`,
+		Absent: `{"ensure":"absent"}`,
 		Invalid: map[string]string{
 			`{"owner":"no-such-user"}`:               `user "no-such-user" does not exist on this machine; create it first or change owner`,
 			`{"group":"no-such-group"}`:              `group "no-such-group" does not exist`,
@@ -136,7 +139,12 @@ func TestOtherFileTypeInTheWay(t *testing.T) {
 		os.WriteFile(dir+"/plain", nil, 0o600), os.Symlink(t.TempDir(), dir+"/out")); err != nil {
 		t.Fatal(err)
 	}
-	for id, text := range map[string]string{"/d": "a directory is in its place", "/pipe": "pipe", "/plain/x": "not a directory", "/out/x": "escapes"} {
+	for id, text := range map[string]string{
+		"/d":       "a directory is in its place",
+		"/pipe":    "pipe",
+		"/plain/x": "not a directory",
+		"/out/x":   "escapes",
+	} {
 		before := tree(t, dir)
 		for _, want := range []string{`{"content":"x"}`, `{"ensure":"absent"}`} {
 			if _, err := c.Apply(t.Context(), id, json.RawMessage(want)); err == nil || !strings.Contains(err.Error(), text) {
@@ -147,7 +155,8 @@ func TestOtherFileTypeInTheWay(t *testing.T) {
 			t.Errorf("Apply(%s) changed something", id)
 		}
 	}
-	if _, err := c.Apply(t.Context(), "/l", json.RawMessage(`{"mode":"600"}`)); err == nil || !strings.Contains(err.Error(), "a link is in its place") {
+	if _, err := c.Apply(t.Context(), "/l", json.RawMessage(`{"mode":"600"}`)); err == nil ||
+		!strings.Contains(err.Error(), "a link is in its place") {
 		t.Errorf("a link without content = %v", err)
 	}
 	apply(t, c, "/l", `{"content":"x"}`)
@@ -169,7 +178,8 @@ func TestFailedWriteKeepsOldFile(t *testing.T) {
 		apply(t, c, "/f", `{"content":"old"}`)
 		before := tree(t, dir+"/f")
 		on.Store(true)
-		if d, err := c.Apply(t.Context(), "/f", json.RawMessage(`{"content":"new","mode":"600"}`)); !errors.Is(err, boom) || !d.Empty() {
+		if d, err := c.Apply(t.Context(), "/f", json.RawMessage(`{"content":"new","mode":"600"}`)); !errors.Is(err, boom) ||
+			!d.Empty() {
 			t.Errorf("%s: Apply = %v, %v", op, d, err)
 		}
 		if tree(t, dir+"/f") != before {

@@ -41,7 +41,8 @@ func TestOwners(t *testing.T) {
 	if s, _ := os.Stat(dir + "/f"); s.Mode()&fs.ModeSetuid == 0 {
 		t.Error("new content cleared setuid")
 	}
-	if d := apply(t, c, "/f", `{"owner":"root","group":"root"}`); d.Observed["owner"] != "1234" || d.Expected["owner"] != "root" {
+	if d := apply(t, c, "/f", `{"owner":"root","group":"root"}`); d.Observed["owner"] != "1234" ||
+		d.Expected["owner"] != "root" {
 		t.Errorf("Diff = %v", d)
 	}
 	if s, _ := os.Stat(dir + "/f"); s.Mode()&fs.ModeSetuid != 0 {

@@ -71,7 +71,9 @@ func discard(r io.Reader) error {
 func (c *Collection) Canonical(_ context.Context, id string) string { return c.sys.RealPath(id) }
 
 // Record implements resource.Restorer. It keeps a copy of the content.
-func (c *Collection) Record(ctx context.Context, id string, want json.RawMessage, copies resource.Copies) (resource.Original, error) {
+func (c *Collection) Record(
+	ctx context.Context, id string, want json.RawMessage, copies resource.Copies,
+) (resource.Original, error) {
 	if err := sys.CheckPath(id); err != nil {
 		return resource.Original{}, fmt.Errorf("file %s: %w", id, err)
 	}
@@ -112,7 +114,8 @@ type restoration struct {
 	there   bool
 }
 
-// Restore implements resource.Restorer. A file of a package is never deleted: without an original, it gets the package's version.
+// Restore implements resource.Restorer. A file of a package is never deleted: without an original, it gets the
+// package's version.
 func (c *Collection) Restore(ctx context.Context, id string, release resource.Release) (resource.Plan, error) {
 	r := restoration{Collection: c, Release: release, id: id}
 	if err := errors.Join(sys.CheckPath(id), r.Decode(&r.was)); err != nil {
@@ -142,7 +145,10 @@ func (c *Collection) Restore(ctx context.Context, id string, release resource.Re
 		if !r.there {
 			return resource.Plan{Effect: resource.Missing}, nil
 		}
-		return resource.Plan{Effect: resource.Removed, Do: resource.Applying(c, id, resource.State{"ensure": resource.Absent})}, nil
+		return resource.Plan{
+			Effect: resource.Removed,
+			Do:     resource.Applying(c, id, resource.State{"ensure": resource.Absent}),
+		}, nil
 	}
 	if r.there {
 		if r.is, err = c.inspect(id, discard); err != nil && !errors.Is(err, sys.ErrTooLarge) {
@@ -158,7 +164,8 @@ func (c *Collection) Restore(ctx context.Context, id string, release resource.Re
 	return r.toOriginal(), nil
 }
 
-// keepingContent plans the release of a file whose content belongs to the machine. The agent deletes only what it has written itself.
+// keepingContent plans the release of a file whose content belongs to the machine. The agent deletes only what it has
+// written itself.
 func (r *restoration) keepingContent(ctx context.Context, digest string, content []byte) (resource.Plan, error) {
 	i, there, err := r.lstat(r.id)
 	if !there {
@@ -169,14 +176,22 @@ func (r *restoration) keepingContent(ctx context.Context, digest string, content
 		if len(changes) == 0 || i.Type != 0 || r.was.Link != nil {
 			return resource.Unchanged(), err
 		}
-		return resource.Plan{Effect: resource.Restored, Detail: strings.Join(changes, ", "), Do: func(context.Context) error {
-			return posix.Stated{UID: r.was.UID, GID: r.was.GID, Perm: &r.was.Perm}.Set(r.sys, r.id, i)
-		}}, err
+		return resource.Plan{
+			Effect: resource.Restored,
+			Detail: strings.Join(changes, ", "),
+			Do: func(context.Context) error {
+				return posix.Stated{UID: r.was.UID, GID: r.was.GID, Perm: &r.was.Perm}.Set(r.sys, r.id, i)
+			},
+		}, err
 	}
-	if have, err := r.sys.Digest(ctx, r.id); err != nil || have != cmp.Or(digest, fmt.Sprintf("%x", sha256.Sum256(content))) {
+	if have, err := r.sys.Digest(ctx, r.id); err != nil ||
+		have != cmp.Or(digest, fmt.Sprintf("%x", sha256.Sum256(content))) {
 		return resource.InUse("its content has changed"), nil
 	}
-	return resource.Plan{Effect: resource.Removed, Do: resource.Applying(r.Collection, r.id, resource.State{"ensure": resource.Absent})}, nil
+	return resource.Plan{
+		Effect: resource.Removed,
+		Do:     resource.Applying(r.Collection, r.id, resource.State{"ensure": resource.Absent}),
+	}, nil
 }
 
 // toOriginal plans to put back what the agent found.
@@ -196,7 +211,8 @@ func (r *restoration) toOriginal() resource.Plan {
 	return resource.Plan{Effect: resource.Restored, Detail: strings.Join(changes, ", "), Do: r.writeOriginal}
 }
 
-// lostXattrs reports whether the file lacks an extended attribute of the original. Values are not compared: an ACL changes with the mode.
+// lostXattrs reports whether the file lacks an extended attribute of the original. Values are not compared: an ACL
+// changes with the mode.
 func (r *restoration) lostXattrs() bool {
 	for name := range r.was.Extended {
 		if _, ok := r.is.Extended[name]; !ok {
@@ -208,7 +224,8 @@ func (r *restoration) lostXattrs() bool {
 
 func (r *restoration) writeOriginal(context.Context) (err error) {
 	var content []byte
-	// Changing the mode in place keeps hard links and capabilities. A file of another owner is replaced: that user may have it open.
+	// Changing the mode in place keeps hard links and capabilities. A file of another owner is replaced: that user may
+	// have it open.
 	intact := r.was.MD5 != "" && r.was.MD5 == r.is.MD5 && !r.lostXattrs()
 	if i, err := r.sys.Lstat(r.id); err == nil && intact && r.was.UID == posix.AttrOf(r.sys, i).UID {
 		err := posix.Stated{UID: r.was.UID, GID: r.was.GID, Perm: &r.was.Perm}.Set(r.sys, r.id, i)
@@ -250,7 +267,10 @@ func (r *restoration) ofPackage(ctx context.Context, f dpkg.File) resource.Plan 
 		if f.MD5 == "" && r.Exists {
 			return r.toOriginal()
 		} else if f.MD5 == "" {
-			return resource.Plan{Effect: resource.Stays, Detail: "it belongs to package " + f.Package + "; reinstall that to get its version"}
+			return resource.Plan{
+				Effect: resource.Stays,
+				Detail: "it belongs to package " + f.Package + "; reinstall that to get its version",
+			}
 		}
 	}
 	packaged := func(v version) bool { return f.MD5 != "" && v.MD5 == f.MD5 }
@@ -288,7 +308,8 @@ func (r *restoration) findPackaged(f pkgmgr.File) string {
 	return ""
 }
 
-// writePackaged writes the package's version. It may lie beside a changed configuration file; otherwise it comes from apt.
+// writePackaged writes the package's version. It may lie beside a changed configuration file; otherwise it comes from
+// apt.
 func (r *restoration) writePackaged(ctx context.Context, f dpkg.File) error {
 	from := func(name string) error {
 		var content []byte
@@ -318,7 +339,8 @@ func (r *restoration) writePackaged(ctx context.Context, f dpkg.File) error {
 		}
 	}
 	if err := r.packages.Unpack(ctx, f, from); err != nil {
-		return fmt.Errorf("it stays, since the version of package %s cannot be restored; make the installed version available to apt, then retry: %w", f.Package, err)
+		return fmt.Errorf("it stays, since the version of package %s cannot be restored; "+
+			"make the installed version available to apt, then retry: %w", f.Package, err)
 	}
 	return nil
 }

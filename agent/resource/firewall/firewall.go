@@ -1,6 +1,6 @@
-// Package firewall manages sets of rules in the nftables table "inet muster". One file holds all sets as a script, which is also loaded at
-// boot. nft prints rules in a form of its own, which differs between versions; so the table is compared with what nft prints after it has
-// loaded the script into an empty network namespace.
+// Package firewall manages sets of rules in the nftables table "inet muster". One file holds all sets as a script,
+// which is also loaded at boot. nft prints rules in a form of its own, which differs between versions; so the table is
+// compared with what nft prints after it has loaded the script into an empty network namespace.
 package firewall
 
 import (
@@ -61,7 +61,8 @@ func New(m *sys.Machine) *Collection { return &Collection{sys: m} }
 // Name returns "firewall".
 func (c *Collection) Name() string { return "firewall" }
 
-// Coupled returns true, since Apply replaces the whole table. A part of it is not safe to load: one set may allow what another drops.
+// Coupled returns true, since Apply replaces the whole table. A part of it is not safe to load: one set may allow what
+// another drops.
 func (c *Collection) Coupled() bool { return true }
 
 // found is the firewall of the machine.
@@ -113,7 +114,8 @@ func (c *Collection) with(ctx context.Context, do func(f found) error) error {
 	if err != nil {
 		return err
 	}
-	// If the file was deleted or damaged, correcting one set must not take the others out of the table: one may allow what another drops.
+	// If the file was deleted or damaged, correcting one set must not take the others out of the table: one may allow what
+	// another drops.
 	switch {
 	case len(f.sets) > 0:
 		c.stored = f.script
@@ -126,7 +128,8 @@ func (c *Collection) with(ctx context.Context, do func(f found) error) error {
 // expected returns how nft lists the table of a script.
 func (c *Collection) expected(ctx context.Context, script string) (string, error) {
 	if script != c.script {
-		listing, err := c.run(ctx, script, "unshare", "-n", "sh", "-c", "nft -f - && exec nft --stateless --numeric-protocol list "+table)
+		listing, err := c.run(ctx, script, "unshare", "-n", "sh", "-c",
+			"nft -f - && exec nft --stateless --numeric-protocol list "+table)
 		if err != nil {
 			return "", fmt.Errorf("load the rules into an empty network namespace: %w", err)
 		}
@@ -157,7 +160,9 @@ func (c *Collection) Apply(ctx context.Context, id string, want json.RawMessage)
 	return c.converge(ctx, id, want, true)
 }
 
-func (c *Collection) converge(ctx context.Context, id string, raw json.RawMessage, apply bool) (d resource.Diff, err error) {
+func (c *Collection) converge(
+	ctx context.Context, id string, raw json.RawMessage, apply bool,
+) (d resource.Diff, err error) {
 	want := &collection.Firewall{}
 	if err := collection.Decode(id, raw, want); err != nil {
 		return d, fmt.Errorf("firewall rule set %s: %w", id, err)
@@ -175,7 +180,9 @@ func (c *Collection) converge(ctx context.Context, id string, raw json.RawMessag
 }
 
 // differ compares a set with want, which is nil if it should be absent.
-func (c *Collection) differ(ctx context.Context, f found, id string, want *collection.Firewall) (d resource.Diff, err error) {
+func (c *Collection) differ(
+	ctx context.Context, f found, id string, want *collection.Firewall,
+) (d resource.Diff, err error) {
 	is, stored := f.sets[id]
 	if want == nil {
 		if stored || strings.Contains(f.listing, comment(id)) {
@@ -218,8 +225,9 @@ func summarize(lines []string) string {
 	return fmt.Sprintf("%.1000s", cmp.Or(strings.Join(lines, "; "), "no such rule"))
 }
 
-// write replaces one set, or deletes it if set is nil. load is for the kernel instead of the sets' script, unless it is "". The file comes
-// last, so that an interrupted call leaves a difference, and rules that the kernel refuses never reach a boot.
+// write replaces one set, or deletes it if set is nil. load is for the kernel instead of the sets' script, unless it is
+// "". The file comes last, so that an interrupted call leaves a difference, and rules that the kernel refuses never
+// reach a boot.
 func (c *Collection) write(ctx context.Context, all sets, id string, set *collection.Firewall, load string) error {
 	delete(all, id)
 	if set != nil {
@@ -245,8 +253,8 @@ func (c *Collection) write(ctx context.Context, all sets, id string, set *collec
 	return c.sys.WriteFile(scriptFile, []byte(script), sys.Attr{Perm: 0o600})
 }
 
-// LoadAfterBoot loads the stored rules if the table is missing at the first call after a boot. Without systemd, the boot job may come
-// after the agent, or never.
+// LoadAfterBoot loads the stored rules if the table is missing at the first call after a boot. Without systemd, the
+// boot job may come after the agent, or never.
 func (c *Collection) LoadAfterBoot(ctx context.Context) error {
 	last, err := os.ReadFile(bootFile)
 	if err != nil || string(last) == sys.BootID() || c.sys.Confined() {
@@ -263,7 +271,9 @@ func (c *Collection) LoadAfterBoot(ctx context.Context) error {
 }
 
 // Record implements resource.Restorer. Its copy is the table as it is in force.
-func (c *Collection) Record(ctx context.Context, id string, _ json.RawMessage, copies resource.Copies) (o resource.Original, err error) {
+func (c *Collection) Record(
+	ctx context.Context, id string, _ json.RawMessage, copies resource.Copies,
+) (o resource.Original, err error) {
 	err = c.with(ctx, func(f found) (err error) {
 		if set, ok := f.sets[id]; ok {
 			if o, err = resource.Found(set); err != nil {
@@ -276,7 +286,8 @@ func (c *Collection) Record(ctx context.Context, id string, _ json.RawMessage, c
 	return o, err
 }
 
-// Restore implements resource.Restorer. Undoing also puts back edits of the table: they may be what kept the machine reachable.
+// Restore implements resource.Restorer. Undoing also puts back edits of the table: they may be what kept the machine
+// reachable.
 func (c *Collection) Restore(ctx context.Context, id string, r resource.Release) (p resource.Plan, err error) {
 	var old *collection.Firewall
 	var load []byte

@@ -5,7 +5,8 @@ import (
 )
 
 func FuzzScript(f *testing.F) {
-	f.Add(setsPrefix + `{"a":{"rules":[{"action":"drop","ports":[1,"2-3"],"sources":["::1"],"interface":"e*"}]},"b\"":{"policy":{}}}`)
+	f.Add(setsPrefix +
+		`{"a":{"rules":[{"action":"drop","ports":[1,"2-3"],"sources":["::1"],"interface":"e*"}]},"b\"":{"policy":{}}}`)
 	f.Fuzz(func(t *testing.T, text string) {
 		script := parseScript(text).script()
 		if again := parseScript(script).script(); again != script {

@@ -47,9 +47,11 @@ func TestFirewallInGuest(t *testing.T) {
 		t.Fatal(err)
 	}
 	c := New(m)
-	other := sh(t, "nft 'add table inet other; add chain inet other c; add rule inet other c drop'; nft list table inet other")
+	other := sh(t,
+		"nft 'add table inet other; add chain inet other c; add rule inet other c drop'; nft list table inet other")
 	resourcetest.Run(t, c, resourcetest.Case{
-		ID: "web", Slow: true,
+		ID:     "web",
+		Slow:   true,
 		Want:   `{"rules":[{"action":"accept","ports":[80,"8000-8100"]}],"policy":{"input":"drop"}}`,
 		Other:  `{"order":1,"rules":[{"action":"reject","protocol":"icmp","direction":"forward"}]}`,
 		Absent: `{"ensure":"absent"}`,
@@ -67,7 +69,8 @@ func TestFirewallInGuest(t *testing.T) {
 		BadIDs:  map[string]string{"a\"; flush ruleset": "the name", "": "the name"},
 		Disturb: func(t *testing.T) { sh(t, "nft insert rule inet muster input accept") },
 		Snapshot: func(t *testing.T) string {
-			return sh(t, "nft list ruleset; cat "+scriptFile+" /etc/systemd/system/sysinit.target.wants/muster-* 2>/dev/null || true")
+			return sh(t,
+				"nft list ruleset; cat "+scriptFile+" /etc/systemd/system/sysinit.target.wants/muster-* 2>/dev/null || true")
 		},
 	})
 	t.Run("edits are drift", func(t *testing.T) { testEdits(t, c) })
@@ -115,7 +118,8 @@ func testEdits(t *testing.T, c *Collection) {
 	} {
 		apply(t, c, "edited", want)
 		sh(t, edit)
-		if d, err := c.Check(t.Context(), "edited", json.RawMessage(want)); err != nil || !strings.Contains(fmt.Sprint(d), shown) {
+		if d, err := c.Check(t.Context(), "edited", json.RawMessage(want)); err != nil ||
+			!strings.Contains(fmt.Sprint(d), shown) {
 			t.Errorf("after %s: Check = %v, %v; want %q", edit, d, err, shown)
 		}
 	}
@@ -137,15 +141,22 @@ func testTraffic(t *testing.T, c *Collection) {
 		{"action":"accept","ports":[83],"sources":["2001:db8::/64","198.51.100.0/24"]}]}`)
 	apply(t, c, "urgent", `{"order":1,"rules":[{"action":"drop","ports":[82],"destinations":["192.0.2.1"]}]}`)
 	for address, want := range map[string]string{
-		"192.0.2.1:81": "accept", "192.0.2.1:82": "drop", "192.0.2.1:83": "reject", "192.0.2.1:84": "reject",
-		"[2001:db8::1]:82": "accept", "[2001:db8::1]:83": "accept", "[2001:db8::1]:85": "reject",
+		"192.0.2.1:81":     "accept",
+		"192.0.2.1:82":     "drop",
+		"192.0.2.1:83":     "reject",
+		"192.0.2.1:84":     "reject",
+		"[2001:db8::1]:82": "accept",
+		"[2001:db8::1]:83": "accept",
+		"[2001:db8::1]:85": "reject",
 	} {
 		timeout := time.Minute
 		got := "drop"
 		if want == "drop" {
 			timeout = 300 * time.Millisecond
 		}
-		conn, err := guest.InNamespace("/run/netns/peer", func() (net.Conn, error) { return net.DialTimeout("tcp", address, timeout) })
+		conn, err := guest.InNamespace("/run/netns/peer", func() (net.Conn, error) {
+			return net.DialTimeout("tcp", address, timeout)
+		})
 		if err == nil {
 			got = "accept"
 			conn.Close()

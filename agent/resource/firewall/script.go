@@ -24,7 +24,8 @@ const (
 // sets are the rule sets of a machine by name.
 type sets map[string]collection.Firewall
 
-// parseScript returns the valid sets of a script. The others count as missing, and are written again when they are applied.
+// parseScript returns the valid sets of a script. The others count as missing, and are written again when they are
+// applied.
 func parseScript(script string) sets {
 	_, line, _ := strings.Cut(script, setsPrefix)
 	line, _, _ = strings.Cut(line, "\n")
@@ -52,7 +53,8 @@ func (all sets) script() string {
 	fmt.Fprintf(&b, "# Written by muster-agent. Do not edit.\n%s%s\n%s%s {\n", setsPrefix, described, deleteTable, table)
 	for _, direction := range []string{"input", "forward", "output"} {
 		if rules := all.chain(direction); len(rules) > 0 {
-			fmt.Fprintf(&b, "\tchain %s {\n\t\ttype filter hook %[1]s priority 0; policy accept;\n\t\t%s\n\t}\n", direction, strings.Join(rules, "\n\t\t"))
+			fmt.Fprintf(&b, "\tchain %s {\n\t\ttype filter hook %[1]s priority 0; policy accept;\n\t\t%s\n\t}\n",
+				direction, strings.Join(rules, "\n\t\t"))
 		}
 	}
 	return b.String() + "}\n"
@@ -63,7 +65,9 @@ func comment(name string) string { return ` comment "` + name + `"` }
 
 // chain returns the rules of one direction, or nil if no set concerns it.
 func (all sets) chain(direction string) []string {
-	names := slices.SortedFunc(maps.Keys(all), func(a, b string) int { return cmp.Or(orderOf(all[a])-orderOf(all[b]), cmp.Compare(a, b)) })
+	names := slices.SortedFunc(maps.Keys(all), func(a, b string) int {
+		return cmp.Or(orderOf(all[a])-orderOf(all[b]), cmp.Compare(a, b))
+	})
 	var rules, policies []string
 	for _, name := range names {
 		for _, r := range all[name].Rules {
@@ -75,7 +79,11 @@ func (all sets) chain(direction string) []string {
 			}
 		}
 		p := cmp.Or(all[name].Policy, &collection.FirewallPolicy{})
-		if action := map[string]string{"input": p.Input, "output": p.Output, "forward": p.Forward}[direction]; action != "" && action != "accept" {
+		if action := map[string]string{
+			"input":   p.Input,
+			"output":  p.Output,
+			"forward": p.Forward,
+		}[direction]; action != "" && action != "accept" {
 			policies = append(policies, action+comment(name))
 		}
 	}
@@ -86,8 +94,12 @@ func (all sets) chain(direction string) []string {
 	const discovery = "icmpv6 type { nd-router-solicit, nd-router-advert, nd-neighbor-solicit, nd-neighbor-advert, mld-listener-query, " +
 		"mld-listener-report, mld-listener-done, mld2-listener-report } accept"
 	essential := map[string][]string{
-		"input":  {`iifname "lo" accept`, discovery, "udp sport 67 udp dport 68 accept", "ip6 daddr fe80::/64 udp dport 546 accept"},
-		"output": {`oifname "lo" accept`, discovery, "udp sport 68 udp dport 67 accept", "udp sport 546 udp dport 547 accept"},
+		"input": {
+			`iifname "lo" accept`, discovery, "udp sport 67 udp dport 68 accept", "ip6 daddr fe80::/64 udp dport 546 accept",
+		},
+		"output": {
+			`oifname "lo" accept`, discovery, "udp sport 68 udp dport 67 accept", "udp sport 546 udp dport 547 accept",
+		},
 	}
 	return slices.Concat([]string{"ct state established,related accept"}, essential[direction], rules, policies)
 }
@@ -113,7 +125,16 @@ func render(r collection.FirewallRule) (lines []string) {
 	if len(ports) > 0 {
 		protocol = match(cmp.Or(r.Protocol, "tcp")+" dport", ports)
 	} else { // by number, since /etc/protocols may be missing
-		numbers := map[string]string{"icmp": "1 58", "tcp": "6", "udp": "17", "gre": "47", "esp": "50", "ah": "51", "vrrp": "112", "sctp": "132"}
+		numbers := map[string]string{
+			"icmp": "1 58",
+			"tcp":  "6",
+			"udp":  "17",
+			"gre":  "47",
+			"esp":  "50",
+			"ah":   "51",
+			"vrrp": "112",
+			"sctp": "132",
+		}
 		protocol = match("meta l4proto", strings.Fields(numbers[r.Protocol]))
 	}
 	if len(r.Sources)+len(r.Destinations) == 0 {
@@ -139,7 +160,8 @@ func match(field string, values []string) string {
 	return field + " { " + strings.Join(values, ", ") + " } "
 }
 
-// compare returns how two listings of the table differ for one set: in its own lines and in those of no set, which may override it.
+// compare returns how two listings of the table differ for one set: in its own lines and in those of no set, which may
+// override it.
 func (all sets) compare(name, expected, observed string) (missing, foreign []string) {
 	want := linesOf(expected)
 	is := linesOf(observed)

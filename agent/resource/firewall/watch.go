@@ -12,7 +12,8 @@ import (
 	"github.com/muster-hq/muster/agent/resource"
 )
 
-// Watch implements resource.Watcher, with the kernel's notifications about the table and inotify for what loads it at boot.
+// Watch implements resource.Watcher, with the kernel's notifications about the table and inotify for what loads it at
+// boot.
 func (c *Collection) Watch(ctx context.Context, ids []string, changed func(id string)) error {
 	if c.sys.Confined() {
 		return resource.ErrUnavailable
@@ -33,7 +34,8 @@ func (c *Collection) Watch(ctx context.Context, ids []string, changed func(id st
 	return errors.Join(err, <-ended)
 }
 
-// watchTable calls changed for each notification that names the table, so that busy tables of other programs cause no checks.
+// watchTable calls changed for each notification that names the table, so that busy tables of other programs cause no
+// checks.
 func watchTable(ctx context.Context, changed func()) error {
 	fd, err := unix.Socket(unix.AF_NETLINK, unix.SOCK_RAW|unix.SOCK_CLOEXEC|unix.SOCK_NONBLOCK, unix.NETLINK_NETFILTER)
 	if err != nil {
@@ -41,7 +43,10 @@ func watchTable(ctx context.Context, changed func()) error {
 	}
 	socket := os.NewFile(uintptr(fd), "netlink")
 	defer socket.Close()
-	if err := unix.Bind(fd, &unix.SockaddrNetlink{Family: unix.AF_NETLINK, Groups: 1 << (unix.NFNLGRP_NFTABLES - 1)}); err != nil {
+	if err := unix.Bind(fd, &unix.SockaddrNetlink{
+		Family: unix.AF_NETLINK,
+		Groups: 1 << (unix.NFNLGRP_NFTABLES - 1),
+	}); err != nil {
 		return fmt.Errorf("subscribe to nftables: %w", err)
 	}
 	defer context.AfterFunc(ctx, func() { socket.Close() })()

@@ -35,7 +35,8 @@ func (c *Collection) clone(ctx context.Context, ch *change) error {
 	if err == nil {
 		err = ch.move(ctx)
 	}
-	if _, statErr := c.sys.Lstat(path.Join(ch.dir, ".git", cloning)); err != nil && fresh && statErr == nil { // no file was written
+	// No file was written.
+	if _, statErr := c.sys.Lstat(path.Join(ch.dir, ".git", cloning)); err != nil && fresh && statErr == nil {
 		err = errors.Join(err, ch.removeRepository(ctx, ch.directory == nil))
 	}
 	return err
@@ -59,7 +60,8 @@ func (c *Collection) makeDirectory(ctx context.Context, ch *change) error {
 	}
 	switch other := int(nearest.UID) != ch.owner.UID; {
 	case other && nearest.UID != 0:
-		err = fmt.Errorf("the directory belongs to %s: state that user as owner, or change the path", c.sys.UserName(int(nearest.UID)))
+		err = fmt.Errorf("the directory belongs to %s: state that user as owner, or change the path",
+			c.sys.UserName(int(nearest.UID)))
 	case ch.directory == nil:
 		if err = c.sys.MkdirAll(path.Dir(dir)); err == nil {
 			err = c.sys.Mkdir(dir, ch.attr(0o755))
@@ -100,8 +102,8 @@ func (co *checkout) giveTo(ctx context.Context, next repository) error {
 	return err
 }
 
-// recover makes hidden edits visible to git, and cleans up after an interrupted call. Its half-written files cannot be told from later
-// edits, so they are kept as a stash.
+// recover makes hidden edits visible to git, and cleans up after an interrupted call. Its half-written files cannot be
+// told from later edits, so they are kept as a stash.
 func (co *checkout) recover(ctx context.Context) error {
 	if slices.ContainsFunc([]string{cloning, fetching, writing, removing}, co.marked) {
 		if err := co.tool(ctx, "find", ".git", "-type", "f", "-name", "*.lock", "-delete"); err != nil {
@@ -152,12 +154,16 @@ func (co *checkout) switchTo(ctx context.Context, to position, force, submodules
 	if err != nil {
 		return err
 	}
-	if interrupted := co.marked(writing) && co.Applied == to.Commit; !force && !interrupted { // that leaves untracked files of the commit
+	// That leaves untracked files of the commit.
+	if interrupted := co.marked(writing) && co.Applied == to.Commit; !force && !interrupted {
 		if err := co.checkUntracked(ctx, to.Commit, dropped); err != nil {
 			return err
 		}
 	}
-	commands := [][]string{{"update-ref", "refs/muster/previous", cmp.Or(co.Applied, to.Commit)}, {"update-ref", appliedRef, to.Commit}}
+	commands := [][]string{
+		{"update-ref", "refs/muster/previous", cmp.Or(co.Applied, to.Commit)},
+		{"update-ref", appliedRef, to.Commit},
+	}
 	if to.URL != co.URL && to.URL != "" {
 		commands = append(commands, []string{"config", "remote.origin.url", to.URL},
 			[]string{"config", "--replace-all", "remote.origin.fetch", "+refs/heads/*:refs/remotes/origin/*"})
@@ -171,7 +177,8 @@ func (co *checkout) switchTo(ctx context.Context, to position, force, submodules
 	}
 	if submodules {
 		update := []string{"submodule", "--quiet", "update", "--init", "--recursive", "--checkout"}
-		if force || len(co.edited) > 0 || co.misreported { // recover has kept the edits; --force also overwrites untracked files
+		// recover has kept the edits; --force also overwrites untracked files
+		if force || len(co.edited) > 0 || co.misreported {
 			update = append(update, "--force")
 		}
 		commands = append(commands, []string{"submodule", "--quiet", "sync", "--recursive"}, update)
@@ -197,13 +204,15 @@ func (co *checkout) switchTo(ctx context.Context, to position, force, submodules
 	return co.unmark(removing, writing)
 }
 
-// listUntracked returns the paths of untracked files, also of ignored ones. A directory that has only such files ends with a slash.
+// listUntracked returns the paths of untracked files, also of ignored ones. A directory that has only such files ends
+// with a slash.
 func (r repository) listUntracked(ctx context.Context) ([]string, error) {
 	out, err := r.git(ctx, "ls-files", "-z", "--others", "--directory")
 	return strings.FieldsFunc(out, func(r rune) bool { return r == 0 }), err
 }
 
-// checkUntracked returns an error if a commit would overwrite an untracked file. Git itself overwrites those that it ignores.
+// checkUntracked returns an error if a commit would overwrite an untracked file. Git itself overwrites those that it
+// ignores.
 func (co *checkout) checkUntracked(ctx context.Context, commit string, dropped []repository) error {
 	untracked, err := co.listUntracked(ctx)
 	left, leftErr := co.listUntrackedIn(ctx, dropped)

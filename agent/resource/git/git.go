@@ -33,8 +33,15 @@ func (c *Collection) Read(ctx context.Context, id string) (resource.State, error
 	if err != nil || !co.present {
 		return resource.State{"present": false, "path": id}, err
 	}
-	return resource.State{"present": true, "path": id, "url": co.URL, "revision": cmp.Or(co.Branch, co.Commit), "commit": co.Commit,
-		"owner": c.sys.UserName(co.owner.UID), "edits": co.localWork()}, nil
+	return resource.State{
+		"present":  true,
+		"path":     id,
+		"url":      co.URL,
+		"revision": cmp.Or(co.Branch, co.Commit),
+		"commit":   co.Commit,
+		"owner":    c.sys.UserName(co.owner.UID),
+		"edits":    co.localWork(),
+	}, nil
 }
 
 // change is the result of a comparison.
@@ -46,11 +53,13 @@ type change struct {
 
 func (ch *change) differs(attribute string) bool { return ch.diff.Expected[attribute] != nil }
 
-// checkSecrets refuses secrets in what becomes an argument. Git passes the URL to its helpers that way, however it got it.
+// checkSecrets refuses secrets in what becomes an argument. Git passes the URL to its helpers that way, however it got
+// it.
 func checkSecrets(ctx context.Context) error {
 	for _, attribute := range []string{"url", "revision"} {
 		if resource.IsSecret(ctx, attribute) {
-			return fmt.Errorf("%s contains a secret, which every user could see in the arguments of git: use password or key", attribute)
+			return fmt.Errorf("%s contains a secret, which every user could see in the arguments of git: use password or key",
+				attribute)
 		}
 	}
 	return nil
@@ -102,7 +111,8 @@ func (co *checkout) hasRepository() bool {
 	return slices.Contains(co.entries, ".git") || slices.Contains(co.entries, trash)
 }
 
-// Check compares the checkout with the attributes, and its files with its commit. It does not ask the remote repository.
+// Check compares the checkout with the attributes, and its files with its commit. It does not ask the remote
+// repository.
 func (c *Collection) Check(ctx context.Context, id string, want json.RawMessage) (resource.Diff, error) {
 	ch, err := c.compare(ctx, id, want)
 	return ch.diff, err
@@ -113,7 +123,8 @@ func (ch *change) refusal(ctx context.Context) (err error) {
 	var work string
 	switch {
 	case ch.differs("owner") && ch.owner.UID != 0:
-		return fmt.Errorf("it belongs to %s, whose git configuration must not run as another user: review it and use chown -R, or move it away", ch.owner.Name)
+		return fmt.Errorf("it belongs to %s, whose git configuration must not run as another user: "+
+			"review it and use chown -R, or move it away", ch.owner.Name)
 	case ch.want.Force:
 	case ch.want.Ensure == resource.Absent:
 		work, err = ch.unsavedWork(ctx)

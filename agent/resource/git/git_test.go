@@ -26,7 +26,8 @@ func start(t *testing.T) *resourcetest.Directory {
 const force = `"force":true`
 
 func from(url, revision string, more ...string) string {
-	return strings.Join(append([]string{fmt.Sprintf(`{"path":"$D/app","url":%q,"revision":%q`, url, revision)}, more...), ",") + "}"
+	return strings.Join(append([]string{fmt.Sprintf(`{"path":"$D/app","url":%q,"revision":%q`, url, revision)}, more...),
+		",") + "}"
 }
 
 func at(revision string, more ...string) string { return from("$D/origin", revision, more...) }
@@ -35,12 +36,21 @@ func TestSuite(t *testing.T) { suite(t, resourcetest.RunWithoutFaults) }
 
 func suite(t *testing.T, run resourcetest.Runner) {
 	d := start(t)
-	invalid := map[string]string{d.Expand(at("--orphan")): "revision", d.Expand(from("https://u:p@example.org/a", "")): "credentials"}
-	for _, url := range []string{"ext::sh -c id", "--upload-pack=id", "ssh://-oProxyCommand=id/a", "fd::3", "host:-a", "other://a/b"} {
+	invalid := map[string]string{
+		d.Expand(at("--orphan")):                        "revision",
+		d.Expand(from("https://u:p@example.org/a", "")): "credentials",
+	}
+	for _, url := range []string{
+		"ext::sh -c id", "--upload-pack=id", "ssh://-oProxyCommand=id/a", "fd::3", "host:-a", "other://a/b",
+	} {
 		invalid[d.Expand(from(url, ""))] = "url must"
 	}
 	run(t, d.Collection, resourcetest.Case{
-		ID: d.ID, Want: d.Expand(at("main", force)), Other: d.Expand(at("v1")), Absent: d.Expand(at("", `"ensure":"absent"`)), Invalid: invalid,
+		ID:       d.ID,
+		Want:     d.Expand(at("main", force)),
+		Other:    d.Expand(at("v1")),
+		Absent:   d.Expand(at("", `"ensure":"absent"`)),
+		Invalid:  invalid,
 		Snapshot: func(*testing.T) string { return d.Sh(`find . -path './app*' -printf '%p %C@\n' | sort`) },
 		Stable: func(*testing.T) string {
 			return d.Sh(`find . -name .git -prune -o -printf '%p %M\n' | sort; cat */file`)
@@ -166,7 +176,8 @@ func TestEditsThatGitHidesAreKeptUnlessForced(t *testing.T) {
 
 func TestFailedCheckoutLetsNoOtherCommitOverwriteUntrackedFiles(t *testing.T) {
 	d := start(t)
-	d.Sh("cp -r origin lib; cd origin; git checkout -qb lib v1; git submodule -q add ../lib; git commit -qm lib; rm -r ../lib")
+	d.Sh("cp -r origin lib; cd origin; git checkout -qb lib v1; git submodule -q add ../lib; git commit -qm lib; " +
+		"rm -r ../lib")
 	d.Refuses(at("lib", `"submodules":true`), "git submodule")
 	d.Sh("mkdir app/new; echo mine > app/new/file")
 	d.Refuses(at("main"), `untracked "new/file"`)
@@ -205,7 +216,10 @@ func TestSecretThatWouldBeAnArgumentIsRefused(t *testing.T) {
 func TestPasswordStaysOutOfArgumentsAndFiles(t *testing.T) {
 	d := start(t)
 	const password = `sesame43 '"$x`
-	backend := &cgi.Handler{Path: d.Sh("git --exec-path") + "/git-http-backend", Env: []string{"GIT_PROJECT_ROOT=" + d.Path, "GIT_HTTP_EXPORT_ALL=1"}}
+	backend := &cgi.Handler{
+		Path: d.Sh("git --exec-path") + "/git-http-backend",
+		Env:  []string{"GIT_PROJECT_ROOT=" + d.Path, "GIT_HTTP_EXPORT_ALL=1"},
+	}
 	server := httptest.NewServer(http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
 		if _, given, _ := r.BasicAuth(); given != password {
 			w.Header().Set("WWW-Authenticate", `Basic realm="test"`)
@@ -218,7 +232,8 @@ func TestPasswordStaysOutOfArgumentsAndFiles(t *testing.T) {
 	defer server.Close()
 	url := server.URL + "/origin"
 	login := fmt.Sprintf(`"password":%q`, password)
-	if text := d.Refuses(from(url, "v1", `"password":"sesame"`), "Authentication failed"); strings.Contains(text, "sesame") {
+	if text := d.Refuses(from(url, "v1", `"password":"sesame"`),
+		"Authentication failed"); strings.Contains(text, "sesame") {
 		t.Error(text)
 	}
 	d.Apply(from(url, "v1", login))

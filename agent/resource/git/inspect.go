@@ -62,7 +62,8 @@ type checkout struct {
 	files       []string     // to watch
 }
 
-// hiddenFile is a file with the flag assume-unchanged or skip-worktree. Git shows none of its edits, but may overwrite them.
+// hiddenFile is a file with the flag assume-unchanged or skip-worktree. Git shows none of its edits, but may overwrite
+// them.
 type hiddenFile struct {
 	repository
 	name string
@@ -123,13 +124,14 @@ func (co *checkout) readPosition(ctx context.Context) error {
 	return errors.Join(urlErr, err)
 }
 
-// readFiles examines the checkout, or a submodule that should be at the commit pinned. Git does not enter submodules by itself, since
-// their configuration must be checked first.
+// readFiles examines the checkout, or a submodule that should be at the commit pinned. Git does not enter submodules by
+// itself, since their configuration must be checked first.
 func (co *checkout) readFiles(ctx context.Context, r repository, pinned string) error {
 	if err := r.checkProtected(); err != nil {
 		return err
 	}
-	out, err := r.git(ctx, "status", "--porcelain=v2", "-z", "--branch", "--no-renames", "--untracked-files=no", "--ignore-submodules=all")
+	out, err := r.git(ctx, "status", "--porcelain=v2", "-z", "--branch", "--no-renames",
+		"--untracked-files=no", "--ignore-submodules=all")
 	if err != nil {
 		return err
 	}
@@ -180,7 +182,8 @@ func (co *checkout) readFiles(ctx context.Context, r repository, pinned string) 
 	return nil
 }
 
-// isHidden reports whether a file with a tag of ls-files -v is a hiddenFile. Those that a sparse checkout leaves out are not.
+// isHidden reports whether a file with a tag of ls-files -v is a hiddenFile. Those that a sparse checkout leaves out
+// are not.
 func (r repository) isHidden(tag, name string) bool {
 	if !strings.EqualFold(tag, "S") {
 		return tag == "h"
@@ -221,7 +224,8 @@ func parseStatus(out string) (at position, edits []string) {
 	return at, edits
 }
 
-// isAt reports whether the checkout is at a revision. A branch may have been pulled since it was applied, but not reset.
+// isAt reports whether the checkout is at a revision. A branch may have been pulled since it was applied, but not
+// reset.
 func (co *checkout) isAt(ctx context.Context, revision string) (bool, error) {
 	switch {
 	case co.Commit == "":

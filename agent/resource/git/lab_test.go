@@ -61,7 +61,11 @@ func TestUndoReportsNewOwnerAndRemovedCheckout(t *testing.T) {
 	old, err := c.Record(t.Context(), d.ID, nil, nil)
 	d.Must(err)
 	undo := resource.Release{History: resource.History{Original: old}, Undo: true}
-	for _, step := range []struct{ script, lost string }{{"true", ""}, {"chown -R nobody app", "it keeps its new owner"}, {"rm -r app/.git", "it was removed"}} {
+	for _, step := range []struct{ script, lost string }{
+		{"true", ""},
+		{"chown -R nobody app", "it keeps its new owner"},
+		{"rm -r app/.git", "it was removed"},
+	} {
 		d.Sh(step.script)
 		if p, err := c.Restore(t.Context(), d.ID, undo); err != nil || p.Lost != step.lost {
 			t.Errorf("after %s: lost %q, %v; want %q", step.script, p.Lost, err, step.lost)

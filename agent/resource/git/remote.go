@@ -23,7 +23,8 @@ func (ch *change) isLocal() bool {
 
 // connect gives git the network and the credentials. disconnect deletes the files that it needs for that.
 func (ch *change) connect() (disconnect func(), err error) {
-	if ch.as != nil && ch.want.Owner == "" && ch.want.Password+ch.want.Key != "" { // any user may have made a directory in /var/tmp
+	// Any user may have made a directory in /var/tmp.
+	if ch.as != nil && ch.want.Owner == "" && ch.want.Password+ch.want.Key != "" {
 		return nil, fmt.Errorf("it belongs to %s, who could read the credentials: state the owner", ch.owner.Name)
 	}
 	protocols := "https:http:ssh:git"
@@ -37,8 +38,14 @@ func (ch *change) connect() (disconnect func(), err error) {
 	ch.env = append(proxies, "GIT_ALLOW_PROTOCOL="+protocols, "GIT_HTTP_LOW_SPEED_LIMIT=1", "GIT_HTTP_LOW_SPEED_TIME=120")
 	if u, err := url.Parse(ch.want.URL); err == nil && ch.want.Password != "" {
 		// The empty helper turns off those that would store the password. Submodules on other servers do not get it.
-		ch.options = []string{"-c", "credential.helper=", "-c", fmt.Sprintf("credential.%s://%s.helper=%s", u.Scheme, u.Host, credentialHelper)}
-		ch.env = append(ch.env, "MUSTER_GIT_USERNAME="+cmp.Or(ch.want.Username, "git"), "MUSTER_GIT_PASSWORD="+ch.want.Password)
+		ch.options = []string{
+			"-c",
+			"credential.helper=",
+			"-c",
+			fmt.Sprintf("credential.%s://%s.helper=%s", u.Scheme, u.Host, credentialHelper),
+		}
+		ch.env = append(ch.env, "MUSTER_GIT_USERNAME="+cmp.Or(ch.want.Username, "git"),
+			"MUSTER_GIT_PASSWORD="+ch.want.Password)
 	}
 	ssh := "ssh -o BatchMode=yes -o ConnectTimeout=30 -o ServerAliveInterval=30"
 	dir := ""
@@ -76,7 +83,8 @@ func (ch *change) writeKeys() (string, error) {
 // remote runs a subcommand with the URL and names of references.
 func (ch *change) remote(ctx context.Context, command []string, refs ...string) (string, error) {
 	var options []string
-	if i, err := ch.sys.Lstat(filepath.Clean(strings.TrimPrefix(ch.want.URL, "file://"))); ch.isLocal() && err == nil && i.UID == 0 && ch.as != nil {
+	if i, err := ch.sys.Lstat(filepath.Clean(strings.TrimPrefix(ch.want.URL, "file://"))); ch.isLocal() &&
+		err == nil && i.UID == 0 && ch.as != nil {
 		options = []string{"--upload-pack=git -c 'safe.directory=*' upload-pack"} // git distrusts even root's repositories
 	}
 	return ch.git(ctx, slices.Concat(command, options, []string{"--", ch.want.URL}, refs)...)

@@ -50,7 +50,8 @@ func (c *Collection) open(ctx context.Context, dir, owner string) (r repository,
 	return r, err
 }
 
-// checkProtected returns an error if git would run as root with a configuration that others can change, since that can name programs.
+// checkProtected returns an error if git would run as root with a configuration that others can change, since that can
+// name programs.
 func (r repository) checkProtected() error {
 	if r.owner.UID != 0 {
 		return nil
@@ -67,14 +68,23 @@ func (r repository) checkProtected() error {
 	return nil
 }
 
-// git runs a subcommand without hooks, and returns its output without the last line end. It has no network unless connect allows it.
+// git runs a subcommand without hooks, and returns its output without the last line end. It has no network unless
+// connect allows it.
 func (r repository) git(ctx context.Context, args ...string) (string, error) {
 	result, err := r.sys.Run(ctx, sys.Command{
-		Argv: slices.Concat([]string{"git", "-c", "core.hooksPath=/dev/null", "-c", "core.fsmonitor=", "-c", "gc.autoDetach=false",
-			"-c", "submodule.recurse=false", "-c", "user.name=muster-agent", "-c", "user.email=muster-agent@localhost"}, r.options, args),
-		Env: append([]string{"HOME=" + r.owner.Home, "GIT_OPTIONAL_LOCKS=0", "GIT_TERMINAL_PROMPT=0", "GIT_ALLOW_PROTOCOL=none",
-			"GIT_CEILING_DIRECTORIES=" + r.sys.HostPath(path.Dir(r.dir))}, r.env...),
-		Dir: r.dir, As: r.as, Limit: maxOutput, Grace: 5 * time.Second,
+		Argv: slices.Concat([]string{
+			"git", "-c", "core.hooksPath=/dev/null", "-c", "core.fsmonitor=", "-c", "gc.autoDetach=false",
+			"-c", "submodule.recurse=false", "-c", "user.name=muster-agent", "-c",
+			"user.email=muster-agent@localhost",
+		}, r.options, args),
+		Env: append([]string{
+			"HOME=" + r.owner.Home, "GIT_OPTIONAL_LOCKS=0", "GIT_TERMINAL_PROMPT=0", "GIT_ALLOW_PROTOCOL=none",
+			"GIT_CEILING_DIRECTORIES=" + r.sys.HostPath(path.Dir(r.dir)),
+		}, r.env...),
+		Dir:   r.dir,
+		As:    r.as,
+		Limit: maxOutput,
+		Grace: 5 * time.Second,
 	})
 	switch {
 	case errors.Is(err, fs.ErrNotExist):
@@ -82,7 +92,10 @@ func (r repository) git(ctx context.Context, args ...string) (string, error) {
 	case err != nil:
 		return "", err
 	case result.ExitCode != 0:
-		return "", fmt.Errorf("git %s %w", args[0], &resource.ExitError{Code: result.ExitCode, Stderr: fmt.Sprintf("%.1000s", redact(result.Stderr))})
+		return "", fmt.Errorf("git %s %w", args[0], &resource.ExitError{
+			Code:   result.ExitCode,
+			Stderr: fmt.Sprintf("%.1000s", redact(result.Stderr)),
+		})
 	case result.Truncated:
 		return "", fmt.Errorf("git %s printed more than %d MiB", args[0], maxOutput>>20)
 	}
@@ -103,8 +116,8 @@ func (r repository) commitOf(ctx context.Context, revision string) (string, erro
 	return r.lookup(ctx, "rev-parse", "--quiet", "--verify", revision+"^{commit}")
 }
 
-// hasLocalCommits reports whether a revision has commits that did not come from the remote repository. Tags count as fetched, except on
-// a branch: the agent checks them out without one.
+// hasLocalCommits reports whether a revision has commits that did not come from the remote repository. Tags count as
+// fetched, except on a branch: the agent checks them out without one.
 func (r repository) hasLocalCommits(ctx context.Context, revision string) (bool, error) {
 	args := []string{"rev-list", "-1", "--ignore-missing", revision, "--not", "--remotes", "--glob=refs/muster/*"}
 	if revision != "--branches" && !strings.HasPrefix(revision, "refs/heads/") {

@@ -27,7 +27,9 @@ type original struct {
 func (c *Collection) Canonical(_ context.Context, id string) string { return c.sys.RealPath(id) }
 
 // Record implements resource.Restorer.
-func (c *Collection) Record(ctx context.Context, id string, _ json.RawMessage, _ resource.Copies) (resource.Original, error) {
+func (c *Collection) Record(
+	ctx context.Context, id string, _ json.RawMessage, _ resource.Copies,
+) (resource.Original, error) {
 	co, err := c.inspect(ctx, id)
 	if err != nil {
 		return resource.Original{}, err
@@ -81,7 +83,8 @@ func (co *checkout) planReturn(ctx context.Context, was original) (resource.Plan
 		return resource.Plan{Effect: resource.Stays, Detail: "there is no commit to return to"}, nil
 	}
 	to := was.Position
-	if !co.marked(writing) && co.URL == to.URL && (co.Applied == to.Applied || (co.Commit == to.Commit && co.Branch == to.Branch)) {
+	if !co.marked(writing) && co.URL == to.URL &&
+		(co.Applied == to.Applied || (co.Commit == to.Commit && co.Branch == to.Branch)) {
 		return resource.Unchanged(), nil
 	}
 	if work := co.localWork(); co.ahead || (len(work) > 0 && !co.marked(writing)) {
@@ -94,12 +97,16 @@ func (co *checkout) planReturn(ctx context.Context, was original) (resource.Plan
 			return resource.Plan{}, err
 		}
 	}
-	return resource.Plan{Effect: resource.Restored, Detail: "revision " + cmp.Or(to.Branch, to.Commit), Do: func(ctx context.Context) error {
-		if err := co.recover(ctx); err != nil {
-			return err
-		}
-		return co.switchTo(ctx, to, false, len(co.submodules) > 0 && !co.outdated)
-	}}, nil
+	return resource.Plan{
+		Effect: resource.Restored,
+		Detail: "revision " + cmp.Or(to.Branch, to.Commit),
+		Do: func(ctx context.Context) error {
+			if err := co.recover(ctx); err != nil {
+				return err
+			}
+			return co.switchTo(ctx, to, false, len(co.submodules) > 0 && !co.outdated)
+		},
+	}, nil
 }
 
 // planRemoval plans to remove a checkout. found describes the directory if that was there before.
@@ -112,12 +119,15 @@ func (co *checkout) planRemoval(ctx context.Context, found *sys.Attr) (resource.
 	if co.present {
 		untracked, err = co.listUntracked(ctx)
 	}
-	p := resource.Plan{Effect: resource.Removed, Do: func(ctx context.Context) error {
-		if err := co.remove(ctx, found == nil); err != nil || found == nil || found.UID == co.owner.UID {
-			return err
-		}
-		return co.sys.Chown(co.dir, found.UID, found.GID)
-	}}
+	p := resource.Plan{
+		Effect: resource.Removed,
+		Do: func(ctx context.Context) error {
+			if err := co.remove(ctx, found == nil); err != nil || found == nil || found.UID == co.owner.UID {
+				return err
+			}
+			return co.sys.Chown(co.dir, found.UID, found.GID)
+		},
+	}
 	if found != nil || len(untracked) > 0 {
 		p.Effect = resource.Restored
 		p.Detail = "the checkout is removed; its directory and untracked files stay"

@@ -9,8 +9,8 @@ import (
 	"syscall"
 )
 
-// listDropped returns the checked-out submodules that a commit does not have, each before those inside it. Git leaves their files.
-// Without a commit, each submodule is looked up in the commit at which its parent is now.
+// listDropped returns the checked-out submodules that a commit does not have, each before those inside it. Git leaves
+// their files. Without a commit, each submodule is looked up in the commit at which its parent is now.
 func (co *checkout) listDropped(ctx context.Context, commit string) (dropped []repository, err error) {
 	for i, r := range co.submodules {
 		parent := co.repository

@@ -6,14 +6,15 @@ import (
 	"strings"
 )
 
-// listUnedited returns the files that git status reports although they are as a checkout writes them. That happens to files which were
-// committed before .gitattributes asked for other line ends or a filter.
+// listUnedited returns the files that git status reports although they are as a checkout writes them. That happens to
+// files which were committed before .gitattributes asked for other line ends or a filter.
 func (r repository) listUnedited(ctx context.Context, status string) (unedited map[string]bool, err error) {
 	var names []string
 	objects := map[string]string{}
 	for line := range strings.SplitSeq(status, "\x00") {
 		// kind, change, submodule, modes in HEAD, index and directory, objects in HEAD and index, name
-		if f := strings.SplitN(line, " ", 9); len(f) == 9 && f[0] == "1" && f[1] == ".M" && f[4] == f[5] && strings.HasPrefix(f[5], "100") {
+		if f := strings.SplitN(line, " ", 9); len(f) == 9 && f[0] == "1" && f[1] == ".M" &&
+			f[4] == f[5] && strings.HasPrefix(f[5], "100") {
 			names = append(names, f[8])
 			objects[f[8]] = f[7]
 		}
@@ -39,7 +40,8 @@ func (r repository) listUnedited(ctx context.Context, status string) (unedited m
 	return unedited, nil
 }
 
-// addConverted adds the files that were committed with mixed line ends, and differ only in that the checkout has made all of them CR LF.
+// addConverted adds the files that were committed with mixed line ends, and differ only in that the checkout has made
+// all of them CR LF.
 func (r repository) addConverted(ctx context.Context, pathspecs []string, unedited map[string]bool) error {
 	if len(pathspecs) == 0 {
 		return nil
@@ -50,7 +52,8 @@ func (r repository) addConverted(ctx context.Context, pathspecs []string, unedit
 		if !strings.HasPrefix(ends, "i/mixed w/crlf") || !strings.Contains(ends, "eol=crlf") {
 			continue
 		}
-		patch, err := r.git(ctx, "diff-files", "--patch", "--ignore-cr-at-eol", "--no-ext-diff", "--no-textconv", "--text", "--", ":(literal)"+name)
+		patch, err := r.git(ctx, "diff-files", "--patch", "--ignore-cr-at-eol", "--no-ext-diff",
+			"--no-textconv", "--text", "--", ":(literal)"+name)
 		if err != nil {
 			return err
 		}

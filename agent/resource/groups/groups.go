@@ -54,7 +54,8 @@ var nameForm = regexp.MustCompile(`^[A-Za-z_][A-Za-z0-9_.-]{0,30}[A-Za-z0-9_.$-]
 func parse(id string, raw json.RawMessage) (Want, error) {
 	var w Want
 	if !nameForm.MatchString(id) {
-		return w, fmt.Errorf("%q cannot be the name of a group; use a letter, then letters, digits and _ . - (32 at most)", id)
+		return w, fmt.Errorf("%q cannot be the name of a group; use a letter, then letters, digits and _ . - (32 at most)",
+			id)
 	}
 	if err := resource.Decode(raw, &w); err != nil {
 		return w, err

@@ -34,8 +34,15 @@ func TestShadowTools(t *testing.T) {
 		return string(a) + string(b)
 	}
 	resourcetest.Run(t, c, resourcetest.Case{
-		ID: "ops", Want: `{"gid":4321}`, Other: `{"gid":4322}`, Absent: `{"ensure":"absent"}`,
-		Invalid:  map[string]string{`{"gid":-2}`: "out of range", `{"gid":"1"}`: `"gid" cannot be a string`, `{"members":[]}`: "unknown attribute"},
+		ID:     "ops",
+		Want:   `{"gid":4321}`,
+		Other:  `{"gid":4322}`,
+		Absent: `{"ensure":"absent"}`,
+		Invalid: map[string]string{
+			`{"gid":-2}`:     "out of range",
+			`{"gid":"1"}`:    `"gid" cannot be a string`,
+			`{"members":[]}`: "unknown attribute",
+		},
 		BadIDs:   map[string]string{"-x": "name of a group", "a:b": "name of a group", "": "name of a group"},
 		Snapshot: snapshot,
 	})
@@ -46,10 +53,12 @@ func TestShadowTools(t *testing.T) {
 		t.Errorf("Read = %v, %v", s, err)
 	}
 	before := snapshot(t)
-	if _, err := c.Apply(t.Context(), "ops", json.RawMessage(`{"gid":0}`)); err == nil || !strings.Contains(err.Error(), "GID '0' already exists") {
+	if _, err := c.Apply(t.Context(), "ops", json.RawMessage(`{"gid":0}`)); err == nil ||
+		!strings.Contains(err.Error(), "GID '0' already exists") {
 		t.Errorf("a number that is taken = %v", err)
 	}
-	if _, err := c.Apply(t.Context(), "root", json.RawMessage(`{"ensure":"absent"}`)); err == nil || !strings.Contains(err.Error(), "primary group") {
+	if _, err := c.Apply(t.Context(), "root", json.RawMessage(`{"ensure":"absent"}`)); err == nil ||
+		!strings.Contains(err.Error(), "primary group") {
 		t.Errorf("a group in use = %v", err)
 	}
 	if snapshot(t) != before {

@@ -14,7 +14,9 @@ import (
 )
 
 // Record implements resource.Restorer.
-func (c *Collection) Record(_ context.Context, id string, _ json.RawMessage, _ resource.Copies) (resource.Original, error) {
+func (c *Collection) Record(
+	_ context.Context, id string, _ json.RawMessage, _ resource.Copies,
+) (resource.Original, error) {
 	if _, err := c.want(id, nil); err != nil {
 		return resource.Original{}, err
 	}
@@ -25,8 +27,8 @@ func (c *Collection) Record(_ context.Context, id string, _ json.RawMessage, _ r
 	return resource.Found(g)
 }
 
-// Restore implements resource.Restorer. A group that was there is never removed. One that was added stays while it has users or, unless
-// it is purged, files: the next group with its number would get them.
+// Restore implements resource.Restorer. A group that was there is never removed. One that was added stays while it has
+// users or, unless it is purged, files: the next group with its number would get them.
 func (c *Collection) Restore(ctx context.Context, id string, r resource.Release) (resource.Plan, error) {
 	g, there, err := c.observe(id)
 	old := g
@@ -35,8 +37,13 @@ func (c *Collection) Restore(ctx context.Context, id string, r resource.Release)
 	switch {
 	case err != nil:
 		return resource.Plan{}, err
-	case r.PutsBack() && !r.Dropped && (!there || (g.GID == old.GID && !slices.Equal(g.Members, old.Members))): // it may have come back with a user
-		return resource.Plan{Effect: resource.Restored, Detail: "it was removed", Do: func(ctx context.Context) error { return c.putBack(ctx, id, old) }}, nil
+	case r.PutsBack() && !r.Dropped && (!there || (g.GID == old.GID && !slices.Equal(g.Members, old.Members))):
+		// It may have come back with a user.
+		return resource.Plan{
+			Effect: resource.Restored,
+			Detail: "it was removed",
+			Do:     func(ctx context.Context) error { return c.putBack(ctx, id, old) },
+		}, nil
 	case !there:
 		return resource.Plan{Effect: resource.Missing}, nil
 	case !r.Exists && !r.Purge && r.WasAbsent():
@@ -47,7 +54,11 @@ func (c *Collection) Restore(ctx context.Context, id string, r resource.Release)
 		if gid == g.GID || !r.States("gid") {
 			return resource.Unchanged(), nil
 		}
-		return resource.Plan{Effect: resource.Restored, Detail: "gid " + strconv.Itoa(gid), Do: resource.Applying(c, id, resource.State{"gid": gid})}, nil
+		return resource.Plan{
+			Effect: resource.Restored,
+			Detail: "gid " + strconv.Itoa(gid),
+			Do:     resource.Applying(c, id, resource.State{"gid": gid}),
+		}, nil
 	}
 	users, err := c.sys.Users()
 	if err != nil {
@@ -61,7 +72,10 @@ func (c *Collection) Restore(ctx context.Context, id string, r resource.Release)
 	if name := posix.Remaining(ctx, r.Change, c.sys.Lstat, "group", id, g.GID); name != "" && !r.Purge {
 		return resource.InUse("it is the group of " + name), nil
 	}
-	return resource.Plan{Effect: resource.Removed, Do: resource.Applying(c, id, resource.State{"ensure": resource.Absent})}, nil
+	return resource.Plan{
+		Effect: resource.Removed,
+		Do:     resource.Applying(c, id, resource.State{"ensure": resource.Absent}),
+	}, nil
 }
 
 // putBack creates a group again, with those of its members that exist.
@@ -83,7 +97,8 @@ func (c *Collection) putBack(ctx context.Context, id string, was sys.Group) erro
 		if busyBox {
 			argv = []string{"addgroup", name, id}
 		}
-		if err == nil && !slices.Contains(is.Members, name) && slices.ContainsFunc(users, func(u sys.User) bool { return u.Name == name }) {
+		if err == nil && !slices.Contains(is.Members, name) &&
+			slices.ContainsFunc(users, func(u sys.User) bool { return u.Name == name }) {
 			err = accounts.Run(ctx, c.sys, nil, argv...)
 		}
 	}

@@ -59,8 +59,14 @@ func (c *Collection) Read(_ context.Context, id string) (resource.State, error) 
 	case err != nil:
 		return nil, err
 	case e.target != "":
-		return resource.State{"present": true, "path": id, "type": "symbolic", "target": e.target,
-			"owner": c.sys.UserName(int(e.UID)), "group": c.sys.GroupName(int(e.GID))}, nil
+		return resource.State{
+			"present": true,
+			"path":    id,
+			"type":    "symbolic",
+			"target":  e.target,
+			"owner":   c.sys.UserName(int(e.UID)),
+			"group":   c.sys.GroupName(int(e.GID)),
+		}, nil
 	case e.Type.IsRegular() && e.Linked:
 		return resource.State{"present": true, "path": id, "type": "hard"}, nil
 	}
@@ -120,8 +126,8 @@ func (c *Collection) compare(ctx context.Context, id string, want json.RawMessag
 // maxLinks is the number of symbolic links that the kernel follows.
 const maxLinks = 40
 
-// leadsBack reports whether a symbolic link at name would be on the way to its own target, as /bin/sh to /usr/bin/sh where /bin is a
-// link to /usr/bin.
+// leadsBack reports whether a symbolic link at name would be on the way to its own target, as /bin/sh to /usr/bin/sh
+// where /bin is a link to /usr/bin.
 func (c *Collection) leadsBack(name, target string) bool {
 	self := c.sys.RealPath(name)
 	for at, n := self, 0; target != "" && n < maxLinks; n++ {
@@ -147,7 +153,8 @@ func (c *Collection) leadsBack(name, target string) bool {
 // refusal returns why the change must not be made, or nil.
 func (ch change) refusal() error {
 	if ch.loops {
-		return fmt.Errorf("the target %s leads to the link %s itself on this machine: change one of the paths", ch.Target, ch.Path)
+		return fmt.Errorf("the target %s leads to the link %s itself on this machine: change one of the paths",
+			ch.Target, ch.Path)
 	}
 	if ch.displaces && !ch.Force {
 		return fmt.Errorf(`a file or directory is in the place of the link %s: move it away, or state "force": true`, ch.Path)
@@ -189,7 +196,8 @@ func (c *Collection) create(ch change) error {
 		return err
 	}
 	if ch.Hard() && !ch.linkable {
-		return fmt.Errorf("the target %s of a hard link must be a regular file: create it first, or make the link symbolic", ch.Target)
+		return fmt.Errorf("the target %s of a hard link must be a regular file: create it first, or make the link symbolic",
+			ch.Target)
 	}
 	if err := c.sys.MkdirAll(path.Dir(ch.Path)); err != nil {
 		return err
@@ -209,12 +217,13 @@ func (c *Collection) create(ch change) error {
 	return err
 }
 
-// originalOf returns where the file or directory that a link has displaced is kept. Programs that load all files of a directory,
-// such as logrotate, read hidden ones too, but do not descend. Those that search a tree look for an extension, and skip backups. The state
-// directory may be on another file system.
+// originalOf returns where the file or directory that a link has displaced is kept. Programs that load all files of a
+// directory, such as logrotate, read hidden ones too, but do not descend. Those that search a tree look for an
+// extension, and skip backups. The state directory may be on another file system.
 func originalOf(id string) string { return posix.Beside(id, "original") + "/original~" }
 
-// moveAside renames what is in the way, and returns its new path, or "". If an original is kept already, a file is left to be replaced.
+// moveAside renames what is in the way, and returns its new path, or "". If an original is kept already, a file is left
+// to be replaced.
 func (c *Collection) moveAside(ch change) (string, error) {
 	if !ch.displaces {
 		return "", nil
@@ -227,7 +236,8 @@ func (c *Collection) moveAside(ch change) (string, error) {
 	if kept.exists {
 		aside = posix.Beside(ch.Path, rand.Text()[:8]) + "/" + path.Base(aside)
 	}
-	if err := c.sys.Mkdir(path.Dir(aside), sys.Attr{Perm: 0o700, UID: -1, GID: -1}); err != nil && !errors.Is(err, fs.ErrExist) {
+	if err := c.sys.Mkdir(path.Dir(aside), sys.Attr{Perm: 0o700, UID: -1, GID: -1}); err != nil &&
+		!errors.Is(err, fs.ErrExist) {
 		return "", err
 	}
 	if err := c.sys.Rename(ch.Path, aside); err != nil {

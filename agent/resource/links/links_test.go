@@ -23,7 +23,10 @@ func suite(t *testing.T, run resourcetest.Runner) {
 			d.Sh("touch a")
 			want := d.Expand(`{"path":"$D/link","target":"$D/a","type":"` + kind + `"`)
 			run(t, d.Collection, resourcetest.Case{
-				ID: d.ID, Want: want + "}", Other: d.Expand(other), Absent: want + `,"ensure":"absent"}`,
+				ID:     d.ID,
+				Want:   want + "}",
+				Other:  d.Expand(other),
+				Absent: want + `,"ensure":"absent"}`,
 				Invalid: map[string]string{
 					d.Expand(`{"path":"$D/link"}`):                   "target is missing",
 					d.Expand(`{"path":"$D/link","target":"./link"}`): "itself",

@@ -27,8 +27,11 @@ type original struct {
 // Canonical implements resource.Aliaser.
 func (c *Collection) Canonical(_ context.Context, id string) string { return c.sys.RealPath(id) }
 
-// Record implements resource.Restorer. Apply renames what is in the way, so only a file that follows a kept original needs a copy.
-func (c *Collection) Record(_ context.Context, id string, want json.RawMessage, copies resource.Copies) (resource.Original, error) {
+// Record implements resource.Restorer. Apply renames what is in the way, so only a file that follows a kept original
+// needs a copy.
+func (c *Collection) Record(
+	_ context.Context, id string, want json.RawMessage, copies resource.Copies,
+) (resource.Original, error) {
 	e, err := c.inspect(id)
 	kept, keptErr := c.inspect(originalOf(id))
 	if err = errors.Join(err, keptErr); err != nil || !e.exists {
@@ -103,7 +106,8 @@ func (c *Collection) Restore(_ context.Context, id string, r resource.Release) (
 	default:
 		return resource.Unchanged(), nil
 	}
-	if restore := p.Do; restore != nil && kept.exists && !kept.Type.IsDir() && !r.Undo { // drift that was corrected by force
+	// drift that was corrected by force
+	if restore := p.Do; restore != nil && kept.exists && !kept.Type.IsDir() && !r.Undo {
 		p.Do = func(ctx context.Context) error {
 			return errors.Join(c.sys.Remove(originalOf(id)), c.sys.Remove(path.Dir(originalOf(id))), restore(ctx))
 		}

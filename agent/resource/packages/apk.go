@@ -12,14 +12,14 @@ import (
 	"github.com/muster-hq/muster/agent/resource/pkgmgr"
 )
 
-// apk is the provider for Alpine, with apk-tools 2 or 3. apk keeps exactly the packages that its file "world" lists, and their
-// dependencies. A hold is an entry with a version.
+// apk is the provider for Alpine, with apk-tools 2 or 3. apk keeps exactly the packages that its file "world" lists,
+// and their dependencies. A hold is an entry with a version.
 type apk struct{ sys System }
 
 const apkWorld = "/etc/apk/world"
 
-// apkForNow is the operator with which the agent installs a version. It then drops the version from the entry. If it is interrupted before
-// that, the operator tells the entry from a hold.
+// apkForNow is the operator with which the agent installs a version. It then drops the version from the entry. If it is
+// interrupted before that, the operator tells the entry from a hold.
 const apkForNow = "~"
 
 // world returns the entries, such as "x@edge=1.0-r0", by name.

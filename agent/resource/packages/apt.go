@@ -29,7 +29,8 @@ type aptGet struct {
 	options  []string // for installing; see withOptions
 }
 
-// query returns the output of apt-cache or apt-mark. It retries while dpkg is replacing the files that they read ("out of sync").
+// query returns the output of apt-cache or apt-mark. It retries while dpkg is replacing the files that they read ("out
+// of sync").
 func (p aptGet) query(ctx context.Context, argv ...string) (string, error) {
 	for try := 1; ; try++ {
 		r, err := p.sys.Run(ctx, sys.Command{Argv: argv, Limit: listLimit})
@@ -49,7 +50,8 @@ func (p aptGet) query(ctx context.Context, argv ...string) (string, error) {
 
 // candidate returns the version that apt would install, or "".
 func (p aptGet) candidate(ctx context.Context, name string) (string, error) {
-	text, err := p.query(ctx, slices.Concat([]string{"apt-cache", "policy", exactNames}, p.options, []string{"--", name})...)
+	text, err := p.query(ctx,
+		slices.Concat([]string{"apt-cache", "policy", exactNames}, p.options, []string{"--", name})...)
 	return parseCandidate(text, name), outdatedIf(err, unknownRelease)
 }
 
@@ -174,7 +176,8 @@ func (p aptGet) run(ctx context.Context, argv []string, incomplete bool) error {
 	return fmt.Errorf("apt-get failed: %s", apt.ErrorText(r))
 }
 
-// configurePending completes what dpkg has begun. A package that fails is not an error, since it may be the one to remove or reinstall.
+// configurePending completes what dpkg has begun. A package that fails is not an error, since it may be the one to
+// remove or reinstall.
 func (p aptGet) configurePending(ctx context.Context) error {
 	_, err := apt.Run(ctx, p.sys, "dpkg", "--force-confdef", "--force-confold", "--configure", "-a")
 	return err
@@ -186,7 +189,10 @@ func (p aptGet) simulate(ctx context.Context, t transaction) ([]string, error) {
 	if t.install == "" {
 		args = append([]string{"--ignore-hold", "--allow-change-held-packages"}, args...)
 	}
-	r, err := p.sys.Run(ctx, sys.Command{Limit: listLimit, Argv: slices.Concat(apt.Get(p.lockWait), []string{"--simulate"}, args)})
+	r, err := p.sys.Run(ctx, sys.Command{
+		Limit: listLimit,
+		Argv:  slices.Concat(apt.Get(p.lockWait), []string{"--simulate"}, args),
+	})
 	if err != nil {
 		return nil, err
 	}
@@ -231,15 +237,19 @@ func parseSection(text, heading string) string {
 	return strings.Join(words, " ")
 }
 
-// dependencies returns the packages that apt installed by itself and that the named ones need or recommend. They may be removed
-// with them: a server may bring a plugin, which in turn depends on the server.
+// dependencies returns the packages that apt installed by itself and that the named ones need or recommend. They may be
+// removed with them: a server may bring a plugin, which in turn depends on the server.
 func (p aptGet) dependencies(ctx context.Context, names []string) ([]string, error) {
-	tree, err := p.query(ctx, append([]string{"apt-cache", "depends", exactNames, apt.NoStatusCache, "--recurse", "--installed", "--no-suggests",
-		"--no-conflicts", "--no-breaks", "--no-replaces", "--no-enhances", "--"}, names...)...)
+	tree, err := p.query(ctx, append([]string{
+		"apt-cache", "depends", exactNames, apt.NoStatusCache, "--recurse", "--installed", "--no-suggests",
+		"--no-conflicts", "--no-breaks", "--no-replaces", "--no-enhances", "--",
+	}, names...)...)
 	if err != nil {
 		return nil, err
 	}
 	automatic, err := p.query(ctx, "apt-mark", "showauto", apt.NoStatusCache)
 	lines := strings.Split(tree, "\n") // each package of the tree has a line with only its name
-	return slices.DeleteFunc(strings.Fields(automatic), func(name string) bool { return !slices.Contains(lines, name) }), err
+	return slices.DeleteFunc(strings.Fields(automatic), func(name string) bool {
+		return !slices.Contains(lines, name)
+	}), err
 }

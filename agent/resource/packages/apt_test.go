@@ -27,15 +27,27 @@ func TestApt(t *testing.T) {
 	if !guest.Inside() {
 		t.Parallel()
 		r := guest.NewRepo(t)
-		r.Add(t, guest.Deb{Name: "slow", Version: "1", Scripts: map[string]string{"postinst": "#!/bin/sh\n" +
-			"echo begun >>/root/slow; while [ ! -e /root/go-on ]; do sleep 0.05; done; echo words; echo done >>/root/slow\n"}})
+		r.Add(t, guest.Deb{
+			Name:    "slow",
+			Version: "1",
+			Scripts: map[string]string{"postinst": "#!/bin/sh\n" +
+				"echo begun >>/root/slow; while [ ! -e /root/go-on ]; do sleep 0.05; done; echo words; echo done >>/root/slow\n"},
+		})
 		for _, v := range []string{"1.0", "2.0"} {
-			r.Add(t, guest.Deb{Name: "demo", Version: v, Files: map[string]string{"/etc/demo.conf": "shipped " + v + "\n", "/usr/bin/demo": "#!/bin/sh\n"}})
+			r.Add(t, guest.Deb{
+				Name:    "demo",
+				Version: v,
+				Files:   map[string]string{"/etc/demo.conf": "shipped " + v + "\n", "/usr/bin/demo": "#!/bin/sh\n"},
+			})
 		}
 		r.Add(t, guest.Deb{Name: "demo++", Version: "1:3~rc1-1"})
 		r.Add(t, deb("fan", "Recommends: idol"), deb("idol"))
 		r.Add(t, guest.Deb{Name: "needy", Version: "1", Depends: "not-to-be-had"})
-		r.Add(t, guest.Deb{Name: "sulky", Version: "1", Scripts: map[string]string{"postinst": "#!/bin/sh\ntest -e /root/may-install || { echo sulking >&2; exit 1; }\n"}})
+		r.Add(t, guest.Deb{
+			Name:    "sulky",
+			Version: "1",
+			Scripts: map[string]string{"postinst": "#!/bin/sh\ntest -e /root/may-install || { echo sulking >&2; exit 1; }\n"},
+		})
 		g := guest.Boot(t, guest.Options{})
 		r.Use(t, g)
 		g.RunInside(t)
@@ -54,10 +66,15 @@ func TestApt(t *testing.T) {
 		return string(out)
 	}
 	resourcetest.Run(t, c, resourcetest.Case{
-		ID: "demo", Want: `{"version":"1.0"}`, Other: `{"version":"2.0"}`, Absent: `{"ensure":"absent"}`, Snapshot: snapshot,
-		Slow: true, KeepsChanges: true,
-		Invalid: map[string]string{`{"version":"1;2"}`: "version of a package"},
-		BadIDs:  map[string]string{"demo-": "name of a package", "-o": "name of a package"},
+		ID:           "demo",
+		Want:         `{"version":"1.0"}`,
+		Other:        `{"version":"2.0"}`,
+		Absent:       `{"ensure":"absent"}`,
+		Snapshot:     snapshot,
+		Slow:         true,
+		KeepsChanges: true,
+		Invalid:      map[string]string{`{"version":"1;2"}`: "version of a package"},
+		BadIDs:       map[string]string{"demo-": "name of a package", "-o": "name of a package"},
 	})
 	t.Run("latest and configuration files", func(t *testing.T) { latest(t, c) })
 	t.Run("recommends", func(t *testing.T) { recommends(machine{t, c, t.Context()}) })
@@ -183,7 +200,8 @@ func failures(t *testing.T, c *packages.Collection, snapshot func(*testing.T) st
 	if snapshot(t) != before {
 		t.Error("something changed")
 	}
-	if _, err := c.Apply(t.Context(), "sulky", nil); err == nil || (!strings.Contains(err.Error(), "; sulking;") && !strings.Contains(err.Error(), ": sulking;")) {
+	if _, err := c.Apply(t.Context(), "sulky", nil); err == nil ||
+		(!strings.Contains(err.Error(), "; sulking;") && !strings.Contains(err.Error(), ": sulking;")) {
 		t.Errorf("Apply = %v", err)
 	} else {
 		t.Log(err)

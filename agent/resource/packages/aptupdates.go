@@ -26,7 +26,8 @@ func (p aptGet) offers(ctx context.Context, installed map[string]status, keep []
 	if len(sources) == 0 {
 		return nil, errors.New("apt has no package index: the machine has no repositories, or their lists were deleted")
 	}
-	text, err = p.query(ctx, append([]string{"apt-cache", "policy", exactNames, apt.NoStatusCache, "--"}, slices.Sorted(maps.Keys(installed))...)...)
+	text, err = p.query(ctx, append([]string{"apt-cache", "policy", exactNames, apt.NoStatusCache, "--"},
+		slices.Sorted(maps.Keys(installed))...)...)
 	offers := parseOffers(text, sources)
 	if err != nil || len(offers) == 0 {
 		return nil, err
@@ -66,8 +67,9 @@ func parseSources(text string) map[string]bool {
 	return sources
 }
 
-// parseOffers returns the candidates in the output of apt-cache policy that are newer than what is installed. An update is for security if
-// any source of any newer version is: a fix is copied to the main suite, and later versions there contain it.
+// parseOffers returns the candidates in the output of apt-cache policy that are newer than what is installed. An update
+// is for security if any source of any newer version is: a fix is copied to the main suite, and later versions there
+// contain it.
 func parseOffers(text string, security map[string]bool) map[string]offer {
 	offers := map[string]offer{}
 	var name, installed, listed string
@@ -95,7 +97,8 @@ func parseOffers(text string, security map[string]bool) map[string]offer {
 			if listed == o.version && m[3] != "" {
 				o.held = patch.Phased
 			}
-		} else if m := aptSource.FindStringSubmatch(line); m != nil && security[m[1]] && version.Debian(listed, installed) > 0 {
+		} else if m := aptSource.FindStringSubmatch(line); m != nil &&
+			security[m[1]] && version.Debian(listed, installed) > 0 {
 			o.security = true
 		}
 		offers[name] = o
@@ -117,8 +120,13 @@ func upgradeArguments(verb []string, upgrades []patch.Upgrade, keep []status) []
 
 var aptInstalls = regexp.MustCompile(`(?m)^Inst (\S+) (?:\[\S+\] )?\((\S+)`)
 
-func (p aptGet) simulateArguments(ctx context.Context, args []string) (installed map[string]string, removed []string, err error) {
-	r, err := p.sys.Run(ctx, sys.Command{Limit: listLimit, Argv: slices.Concat(apt.Get(p.lockWait), []string{"--simulate"}, args)})
+func (p aptGet) simulateArguments(
+	ctx context.Context, args []string,
+) (installed map[string]string, removed []string, err error) {
+	r, err := p.sys.Run(ctx, sys.Command{
+		Limit: listLimit,
+		Argv:  slices.Concat(apt.Get(p.lockWait), []string{"--simulate"}, args),
+	})
 	if err != nil {
 		return nil, nil, err
 	}
@@ -132,20 +140,25 @@ func (p aptGet) simulateArguments(ctx context.Context, args []string) (installed
 	return installed, parseRemoved(r.Stdout), nil
 }
 
-func (p aptGet) simulateUpgrades(ctx context.Context, upgrades []patch.Upgrade, keep []status) (map[string]string, []string, error) {
+func (p aptGet) simulateUpgrades(
+	ctx context.Context, upgrades []patch.Upgrade, keep []status,
+) (map[string]string, []string, error) {
 	return p.simulateArguments(ctx, upgradeArguments([]string{"install"}, upgrades, keep))
 }
 
-// commitUpgrades keeps the marks of dependencies. apt takes a named package for one that a person wants, and would never remove it again.
+// commitUpgrades keeps the marks of dependencies. apt takes a named package for one that a person wants, and would
+// never remove it again.
 func (p aptGet) commitUpgrades(ctx context.Context, upgrades []patch.Upgrade, keep []status) error {
 	automatic, err := p.query(ctx, "apt-mark", "showauto", apt.NoStatusCache)
 	if err != nil {
 		return err
 	}
-	err = p.run(ctx, append(apt.Get(p.lockWait), upgradeArguments([]string{"--no-remove", "install"}, upgrades, keep)...), false)
+	err = p.run(ctx,
+		append(apt.Get(p.lockWait), upgradeArguments([]string{"--no-remove", "install"}, upgrades, keep)...), false)
 	if automatic == "" {
 		return err
 	}
-	_, unmarked := pkgmgr.Change(ctx, p.sys, append([]string{"apt-mark", "auto", exactNames, apt.NoStatusCache, "--"}, strings.Fields(automatic)...)...)
+	_, unmarked := pkgmgr.Change(ctx, p.sys,
+		append([]string{"apt-mark", "auto", exactNames, apt.NoStatusCache, "--"}, strings.Fields(automatic)...)...)
 	return errors.Join(err, unmarked)
 }

@@ -101,7 +101,8 @@ func (p dnf) refresh(ctx context.Context) error {
 func (p dnf) arguments(t transaction) []string {
 	switch {
 	case t.install == "":
-		return append([]string{dnfIgnoreHolds, fmt.Sprint("--setopt=clean_requirements_on_remove=", t.orphans), "remove"}, t.remove...)
+		return append([]string{dnfIgnoreHolds, fmt.Sprint("--setopt=clean_requirements_on_remove=", t.orphans), "remove"},
+			t.remove...)
 	case t.from.installed() && t.version == "":
 		return []string{"upgrade", t.install}
 	case t.from.installed() && p.program == "yum" && compareVersions(t.version, t.from.version) < 0:
@@ -110,7 +111,8 @@ func (p dnf) arguments(t transaction) []string {
 	return []string{"install", rpmTarget(t)}
 }
 
-// withArchitectures adds the architecture to each name x for which x.i686 is installed: dnf would take x for that one, too.
+// withArchitectures adds the architecture to each name x for which x.i686 is installed: dnf would take x for that one,
+// too.
 func withArchitectures(t transaction, installed []status) transaction {
 	t.remove = slices.Clone(t.remove)
 	for _, s := range installed {
@@ -183,7 +185,8 @@ func (p dnf) automatic(ctx context.Context, names []string) ([]string, error) {
 	if p.program == "yum" { // it has neither recommendations nor this command
 		return names, nil
 	}
-	r, err := pkgmgr.Query(ctx, p.sys, p.program, "-q", "--disablerepo=*", dnfIgnoreHolds, "repoquery", "--userinstalled", "--qf", "%{name}.%{arch} ")
+	r, err := pkgmgr.Query(ctx, p.sys, p.program, "-q", "--disablerepo=*", dnfIgnoreHolds, "repoquery",
+		"--userinstalled", "--qf", "%{name}.%{arch} ")
 	var chosen []string
 	for name := range strings.FieldsSeq(r.Stdout) {
 		chosen = append(chosen, rpmName(name))

@@ -13,8 +13,12 @@ import (
 const listLimit = 16 << 20
 
 func (p aptGet) read(ctx context.Context) (database, error) {
-	r, err := p.sys.Run(ctx, sys.Command{Limit: listLimit, Argv: []string{
-		"dpkg-query", "-W", `-f=${Package}\t${db:Status-Status}\t${Version}\t${Architecture}\t${Provides}\t${db:Status-Want}\n`}})
+	r, err := p.sys.Run(ctx, sys.Command{
+		Limit: listLimit,
+		Argv: []string{
+			"dpkg-query", "-W",
+			`-f=${Package}\t${db:Status-Status}\t${Version}\t${Architecture}\t${Provides}\t${db:Status-Want}\n`},
+	})
 	if err != nil {
 		return database{}, err
 	}

@@ -112,18 +112,26 @@ func (m machine) refuses(id, want, text string) {
 func (m machine) hasState(state string, names ...string) {
 	m.Helper()
 	for _, name := range names {
-		if got := m.sh(`dpkg-query -W -f='${db:Status-Status}' ` + name + ` 2>/dev/null || printf not-installed`); got != state {
+		if got := m.sh(
+			`dpkg-query -W -f='${db:Status-Status}' ` + name + ` 2>/dev/null || printf not-installed`); got != state {
 			m.Errorf("%s is %s, want %s", name, got, state)
 		}
 	}
 }
 
 func TestOnlyPackagesThatWereAskedForAreRemoved(t *testing.T) {
-	onGuest(t, []guest.Deb{deb("lib"), deb("middle", "Depends: lib"), deb("app", "Depends: middle"), deb("rival", "Conflicts: app"),
-		deb("web", "Depends: web-common"), deb("web-common", "Depends: web"), deb("vital", "Essential: yes")}, func(m machine) {
+	onGuest(t, []guest.Deb{
+		deb("lib"), deb("middle", "Depends: lib"), deb("app", "Depends: middle"), deb("rival", "Conflicts: app"),
+		deb("web", "Depends: web-common"), deb("web-common", "Depends: web"),
+		deb("vital", "Essential: yes"),
+	}, func(m machine) {
 		m.apply("app", "")
-		m.run("dependent packages are named", func(m machine) { m.refuses("lib", absent, "removing it would also remove app, middle;") })
-		m.run("conflicting package is named", func(m machine) { m.refuses("rival", "", "installing it would also remove app;") })
+		m.run("dependent packages are named", func(m machine) {
+			m.refuses("lib", absent, "removing it would also remove app, middle;")
+		})
+		m.run("conflicting package is named", func(m machine) {
+			m.refuses("rival", "", "installing it would also remove app;")
+		})
 		m.run("packages of one change go in any order", func(m machine) {
 			for _, order := range []string{"lib app", "app lib"} {
 				m.apply("app", "")
@@ -161,8 +169,11 @@ func TestOnlyPackagesThatWereAskedForAreRemoved(t *testing.T) {
 }
 
 func TestPackagesAreFoundByExactNameInAnySource(t *testing.T) {
-	onGuest(t, []guest.Deb{deb("plain"), deb("only", "Provides: single, real"), deb("real"), deb("one", "Provides: many"), deb("two", "Provides: many (= 2)"),
-		{Name: "foreign", Version: "1", Architecture: "i386"}, deb("left"), deb("next")}, func(m machine) {
+	onGuest(t, []guest.Deb{
+		deb("plain"), deb("only", "Provides: single, real"), deb("real"),
+		deb("one", "Provides: many"), deb("two", "Provides: many (= 2)"),
+		{Name: "foreign", Version: "1", Architecture: "i386"}, deb("left"), deb("next"),
+	}, func(m machine) {
 		m.sh("dpkg --add-architecture i386")
 		m.run("unreachable source does not prevent the first installation", func(m machine) {
 			m.sh(`printf 'deb [trusted=yes] %s ./\n' file:/srv/none http://127.0.0.1:1/ >/etc/apt/sources.list
@@ -224,8 +235,12 @@ func TestPackagesAreFoundByExactNameInAnySource(t *testing.T) {
 
 func TestIncompletePackagesGetTimeToSettleAndAreRepaired(t *testing.T) {
 	crash := "#!/bin/sh\nif rm /run/crash-${0##*[./]} 2>/dev/null; then kill -9 $PPID; fi\n"
-	onGuest(t, []guest.Deb{{Name: "demo", Version: "1", Files: map[string]string{"/etc/demo.conf": "shipped\n"},
-		Scripts: map[string]string{"preinst": crash, "postinst": crash, "triggers": "interest demo-trigger\n"}}}, func(m machine) {
+	onGuest(t, []guest.Deb{{
+		Name:    "demo",
+		Version: "1",
+		Files:   map[string]string{"/etc/demo.conf": "shipped\n"},
+		Scripts: map[string]string{"preinst": crash, "postinst": crash, "triggers": "interest demo-trigger\n"},
+	}}, func(m machine) {
 		m.run("existing configuration file causes no prompt", func(m machine) {
 			m.sh("echo mine >/etc/demo.conf")
 			m.apply("demo", "")

@@ -29,7 +29,8 @@ func heldError(manager, name string) error {
 		pkgname.Pacman: "take %s out of IgnorePkg in pacman.conf",
 		pkgname.Apk:    "run apk add %s",
 	}
-	return fmt.Errorf("this would change packages that are on hold; to allow it, state hold in the application, or "+advice[manager]+" on the machine", name)
+	return fmt.Errorf("this would change packages that are on hold; to allow it, state hold in the application, or "+
+		advice[manager]+" on the machine", name)
 }
 
 // setHold puts a package on hold or ends that, unless it is so already.
@@ -42,7 +43,8 @@ func (m manager) setHold(ctx context.Context, id string, on bool) error {
 		return err
 	}
 	if db, err = m.read(ctx); err == nil && !on && db.held(s.name) {
-		return fmt.Errorf("it stays on hold by a pattern that may cover other packages; change that on the machine: %s", strings.Join(db.holds, " "))
+		return fmt.Errorf("it stays on hold by a pattern that may cover other packages; change that on the machine: %s",
+			strings.Join(db.holds, " "))
 	}
 	return err
 }

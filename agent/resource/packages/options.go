@@ -8,13 +8,15 @@ import (
 	"github.com/muster-hq/muster/internal/collection/pkgname"
 )
 
-// withOptions returns a provider that installs with the Recommends and Repository of a package, or an error if it has no such option.
+// withOptions returns a provider that installs with the Recommends and Repository of a package, or an error if it has
+// no such option.
 func (m manager) withOptions(w Want) (provider, error) {
 	if err := pkgname.CheckRepository(w.Repository); w.Repository != "" && err != nil {
 		return nil, err
 	}
 	if m.name != pkgname.Dnf && strings.ContainsAny(w.Repository, ",:") {
-		return nil, fmt.Errorf("%q cannot be the repository of a package for %s; name one, without a colon", w.Repository, m.name)
+		return nil, fmt.Errorf("%q cannot be the repository of a package for %s; name one, without a colon",
+			w.Repository, m.name)
 	}
 	switch p := m.provider.(type) {
 	case aptGet:

@@ -1,5 +1,5 @@
-// Package packages manages packages with apt, dnf or yum, zypper, pacman and apk. The id is the package's name, with its architecture if
-// needed, in the format of pkgname.ID.
+// Package packages manages packages with apt, dnf or yum, zypper, pacman and apk. The id is the package's name, with
+// its architecture if needed, in the format of pkgname.ID.
 package packages
 
 import (
@@ -69,7 +69,8 @@ type Want struct {
 	Hold *bool `json:"hold"`
 	// Recommends says whether an installation brings the recommended packages. It is not compared.
 	Recommends *bool `json:"recommends"`
-	// Repository is apt's target release, the repositories that dnf also enables, or the one that zypper installs from. It is not compared.
+	// Repository is apt's target release, the repositories that dnf also enables, or the one that zypper installs from. It
+	// is not compared.
 	Repository string `json:"repository"`
 
 	uninstalls bool // the package goes with its application
@@ -150,8 +151,8 @@ const (
 	settleIncomplete = 30 * time.Second // between two runs of dpkg
 )
 
-// Preview simulates Apply and returns its refusal. A package that the index lacks is not refused: Apply updates the index, and an earlier
-// step may add a repository.
+// Preview simulates Apply and returns its refusal. A package that the index lacks is not refused: Apply updates the
+// index, and an earlier step may add a repository.
 func (c *Collection) Preview(ctx context.Context, id string, raw json.RawMessage) error {
 	m, w, err := c.want(id, raw)
 	if err != nil {
@@ -223,7 +224,8 @@ func (m manager) apply(ctx context.Context, id string, w Want) (resource.Diff, e
 	}
 	left, err := m.compare(ctx, id, w)
 	if err == nil && !left.Empty() {
-		err = fmt.Errorf("%s ended without an error, but the package is not as wanted: %v instead of %v", m.name, left.Observed, left.Expected)
+		err = fmt.Errorf("%s ended without an error, but the package is not as wanted: %v instead of %v",
+			m.name, left.Observed, left.Expected)
 	}
 	return d, err
 }
@@ -261,7 +263,8 @@ func (c *Collection) List(ctx context.Context) ([]string, error) {
 }
 
 func (m manager) compare(ctx context.Context, id string, w Want) (resource.Diff, error) {
-	busy := pkgmgr.Lock(m.sys, m.name) != "" // before and after reading, since a package manager may end or start meanwhile
+	// Before and after reading, since a package manager may end or start meanwhile.
+	busy := pkgmgr.Lock(m.sys, m.name) != ""
 	db, s, err := m.find(ctx, id)
 	if err != nil {
 		return resource.Diff{}, err
@@ -289,8 +292,8 @@ func (m manager) compare(ctx context.Context, id string, w Want) (resource.Diff,
 	return d, err
 }
 
-// removesProviders reports whether removing a name may remove a package that only provides it. Outside Debian, packages provide the names of
-// those that they have replaced, as util-linux does for eject.
+// removesProviders reports whether removing a name may remove a package that only provides it. Outside Debian, packages
+// provide the names of those that they have replaced, as util-linux does for eject.
 func (m manager) removesProviders(w Want) bool { return w.uninstalls || m.name == pkgname.Apt }
 
 func (m manager) diff(ctx context.Context, db database, s status, w Want) (resource.Diff, error) {

@@ -48,7 +48,9 @@ func (s *scripted) Run(_ context.Context, c sys.Command) (sys.Result, error) {
 func TestInvalidNamesAndWantsRunNothing(t *testing.T) {
 	s := &scripted{}
 	c := packages.New(s, packages.Options{})
-	for _, id := range []string{"", "-x", "x-", "x y", "x;rm -rf /", "X", "x=1", "x/bookworm", "x*", "x:", "../x", strings.Repeat("x", 256)} {
+	for _, id := range []string{
+		"", "-x", "x-", "x y", "x;rm -rf /", "X", "x=1", "x/bookworm", "x*", "x:", "../x", strings.Repeat("x", 256),
+	} {
 		if _, err := c.Apply(t.Context(), id, nil); err == nil || !strings.Contains(err.Error(), "name of a package") {
 			t.Errorf("Apply(%q) = %v", id, err)
 		}
@@ -80,7 +82,9 @@ func TestInvalidNamesAndWantsRunNothing(t *testing.T) {
 
 func TestUnknownPackageUpdatesIndexOnce(t *testing.T) {
 	s := &scripted{answers: map[string]sys.Result{
-		"dpkg-query": {}, "apt-cache": {}, "apt-get": {},
+		"dpkg-query": {},
+		"apt-cache":  {},
+		"apt-get":    {},
 	}}
 	_, err := packages.New(s, packages.Options{}).Apply(t.Context(), "x", nil)
 	if err == nil || !strings.Contains(err.Error(), "package x: it does not exist in the machine's package sources") {
@@ -96,15 +100,22 @@ func TestCommandLine(t *testing.T) {
 	s := &scripted{answers: map[string]sys.Result{
 		"dpkg-query":        {},
 		"apt-cache madison": {Stdout: " x | 2.0 | file:/srv ./ Packages\n x | 1.0 | file:/srv ./ Packages\n"},
-		"apt-get":           {ExitCode: 100, Stdout: "Reading...\n", Stderr: "W: old\nE: Unable to fetch x\nE: Maybe run update?\n"},
+		"apt-get": {
+			ExitCode: 100,
+			Stdout:   "Reading...\n",
+			Stderr:   "W: old\nE: Unable to fetch x\nE: Maybe run update?\n",
+		},
 	}}
 	c := packages.New(s, packages.Options{LockWait: 90 * time.Second})
 	_, err := c.Apply(t.Context(), "x", json.RawMessage(`{"version":"1.0"}`))
-	if err == nil || !strings.HasSuffix(err.Error(), "apt refuses the change: E: Unable to fetch x; E: Maybe run update?") {
+	if err == nil ||
+		!strings.HasSuffix(err.Error(), "apt refuses the change: E: Unable to fetch x; E: Maybe run update?") {
 		t.Errorf("Apply = %v", err)
 	}
 	last := s.ran[len(s.ran)-1]
-	want := "apt-get -y -q -oDir::Cache::pkgcache= -o Dpkg::Use-Pty=0 -o DPkg::Lock::Timeout=90 -o Dpkg::Options::=--force-confdef -o Dpkg::Options::=--force-confold -o APT::Get::AutomaticRemove=false --simulate --allow-downgrades install -- x=1.0"
+	want := "apt-get -y -q -oDir::Cache::pkgcache= -o Dpkg::Use-Pty=0 -o DPkg::Lock::Timeout=90 -o " +
+		"Dpkg::Options::=--force-confdef -o Dpkg::Options::=--force-confold -o APT::Get::AutomaticRemove=false --simulate " +
+		"--allow-downgrades install -- x=1.0"
 	if last != want {
 		t.Errorf("ran %q\nwant %q", last, want)
 	}
@@ -137,11 +148,15 @@ func TestChangesRunOneAtATime(t *testing.T) {
 	s := &blocking{entered: entered, leave: leave}
 	c := packages.New(s, packages.Options{})
 	first := make(chan error, 1)
-	go func() { _, err := c.Apply(context.Background(), "x", nil); first <- err }()
+	go func() {
+		_, err := c.Apply(context.Background(), "x", nil)
+		first <- err
+	}()
 	<-entered
 	ctx, cancel := context.WithCancel(t.Context())
 	cancel()
-	if _, err := c.Apply(ctx, "y", nil); !errors.Is(err, context.Canceled) || !strings.Contains(err.Error(), "another change of packages") {
+	if _, err := c.Apply(ctx, "y", nil); !errors.Is(err, context.Canceled) ||
+		!strings.Contains(err.Error(), "another change of packages") {
 		t.Errorf("second Apply = %v", err)
 	}
 	close(leave)

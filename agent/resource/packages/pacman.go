@@ -25,12 +25,15 @@ func (pacman) holds() holdList { return holdList{pkgmgr.PacmanConf, "options", [
 
 var pacmanDBPath = regexp.MustCompile(`(?m)^[ \t]*DBPath[ \t]*=[ \t]*(\S+)`)
 
-// checkDatabase returns an error if pacman keeps its database where the agent does not look, so that all packages would seem missing.
+// checkDatabase returns an error if pacman keeps its database where the agent does not look, so that all packages would
+// seem missing.
 func (p pacman) checkDatabase() error {
 	conf, err := pkgmgr.ReadFile(p.sys, pkgmgr.PacmanConf)
 	for _, dir := range captures(pacmanDBPath, conf) {
 		if usual := path.Dir(pkgmgr.PacmanLocal); path.Clean(dir) != usual {
-			return fmt.Errorf("%s sets DBPath to %s, but the agent reads only %s: move the database there and remove the setting", pkgmgr.PacmanConf, dir, usual)
+			return fmt.Errorf(
+				"%s sets DBPath to %s, but the agent reads only %s: move the database there and remove the setting",
+				pkgmgr.PacmanConf, dir, usual)
 		}
 	}
 	return err
@@ -125,8 +128,12 @@ func parsePacmanInfo(text string) (all []pacmanInfo) {
 		}
 		if name := values["Name"]; name != "" {
 			all = append(all, pacmanInfo{
-				target: values["Repository"] + "/" + name, name: name, version: values["Version"],
-				provides: strings.Fields(values["Provides"]), conflicts: strings.Fields(values["Conflicts With"]), needs: strings.Fields(values["Depends On"]),
+				target:    values["Repository"] + "/" + name,
+				name:      name,
+				version:   values["Version"],
+				provides:  strings.Fields(values["Provides"]),
+				conflicts: strings.Fields(values["Conflicts With"]),
+				needs:     strings.Fields(values["Depends On"]),
 			})
 		}
 	}
@@ -150,8 +157,8 @@ func (p pacman) search(ctx context.Context, name string) ([]pacmanInfo, error) {
 	return p.info(ctx, sorted(strings.Fields(r.Stdout)))
 }
 
-// offers returns the versions of a package in the repositories, and then those in the cache. The cache also keeps downloads that pacman
-// refused for lack of a signature, and pacman -U would accept them.
+// offers returns the versions of a package in the repositories, and then those in the cache. The cache also keeps
+// downloads that pacman refused for lack of a signature, and pacman -U would accept them.
 func (p pacman) offers(ctx context.Context, name string) ([]pacmanInfo, error) {
 	all, err := p.search(ctx, name)
 	if err != nil {
@@ -190,7 +197,9 @@ func (p pacman) versions(ctx context.Context, name string) (versions []string, e
 func (p pacman) providers(ctx context.Context, name string) (names []string, err error) {
 	found, err := p.search(ctx, name)
 	for _, i := range found {
-		if i.name == name || slices.ContainsFunc(i.provides, func(provided string) bool { return bareName(provided) == name }) {
+		if i.name == name || slices.ContainsFunc(i.provides, func(provided string) bool {
+			return bareName(provided) == name
+		}) {
 			names = append(names, i.name)
 		}
 	}
@@ -250,8 +259,9 @@ func (p pacman) simulate(ctx context.Context, t transaction) ([]string, error) {
 	}
 }
 
-// refusePartialUpgrade returns an error if a transaction with the named packages upgrades a dependency of its target, and leaves behind an
-// outdated package that needs it, too. Arch Linux keeps no old libraries, and few packages state the versions that they need.
+// refusePartialUpgrade returns an error if a transaction with the named packages upgrades a dependency of its target,
+// and leaves behind an outdated package that needs it, too. Arch Linux keeps no old libraries, and few packages state
+// the versions that they need.
 func (p pacman) refusePartialUpgrade(ctx context.Context, target string, names []string) error {
 	r, err := p.run(ctx, false, "-Quq")
 	if err != nil && !pacmanFoundNothing(r) {
@@ -265,7 +275,8 @@ func (p pacman) refusePartialUpgrade(ctx context.Context, target string, names [
 	}
 	needed, err := p.dependencies(ctx, left)
 	if shared := without(upgraded, without(upgraded, needed)); len(shared) > 0 {
-		return fmt.Errorf("this would upgrade %s without other packages that need it, which may break them; run pacman -Syu on the machine first", strings.Join(shared, ", "))
+		return fmt.Errorf("this would upgrade %s without other packages that need it, which may break them; "+
+			"run pacman -Syu on the machine first", strings.Join(shared, ", "))
 	}
 	return err
 }
@@ -274,8 +285,8 @@ func pacmanFoundNothing(r sys.Result) bool {
 	return r.ExitCode == 1 && (!strings.Contains(r.Stderr, "error:") || strings.Contains(r.Stderr, "no usable package"))
 }
 
-// conflicts returns the installed packages that new ones declare a conflict with, which --print ignores. pacman refuses other conflicts
-// when it runs.
+// conflicts returns the installed packages that new ones declare a conflict with, which --print ignores. pacman refuses
+// other conflicts when it runs.
 func (p pacman) conflicts(ctx context.Context, names []string) (found []string, err error) {
 	infos, err := p.info(ctx, names)
 	db, readErr := p.read(ctx)

@@ -10,12 +10,17 @@ import (
 )
 
 func TestParseDatabaseNamesForeignArchitecturesOnly(t *testing.T) {
-	got := parseDatabase("a\tinstalled\t1\ti386\tv (= 1), w\thold\na\tconfig-files\t2\tarm64\tv\t\nb\tnot-installed\t\tall\t\t\nrubbish\ndpkg\tunpacked\t3\tarm64\t\t\n")
-	want := database{native: "arm64", holds: []string{"a:i386"}, packages: []status{
-		{"a:i386", "installed", "1", "i386", []string{"v:i386", "w:i386"}},
-		{"a", "config-files", "", "arm64", nil},
-		{"dpkg", "unpacked", "3", "arm64", nil},
-	}}
+	got := parseDatabase("a\tinstalled\t1\ti386\tv (= 1), w\thold\na\tconfig-files\t2\tarm64\tv\t\n" +
+		"b\tnot-installed\t\tall\t\t\nrubbish\ndpkg\tunpacked\t3\tarm64\t\t\n")
+	want := database{
+		native: "arm64",
+		holds:  []string{"a:i386"},
+		packages: []status{
+			{"a:i386", "installed", "1", "i386", []string{"v:i386", "w:i386"}},
+			{"a", "config-files", "", "arm64", nil},
+			{"dpkg", "unpacked", "3", "arm64", nil},
+		},
+	}
 	if !reflect.DeepEqual(got, want) {
 		t.Errorf("parseDatabase = %+v, want %+v", got, want)
 	}
@@ -55,7 +60,8 @@ func FuzzParse(f *testing.F) {
 		if slices.Contains(parseProviders(text, "x"), "") {
 			t.Errorf("a provider without a name from %q", text)
 		}
-		for _, v := range slices.Concat(parseMadison(text, "x"), parseRemoved(text), []string{parseCandidate(text, "x"), parseSection(text, ":")}) {
+		for _, v := range slices.Concat(parseMadison(text, "x"), parseRemoved(text),
+			[]string{parseCandidate(text, "x"), parseSection(text, ":")}) {
 			if v != strings.TrimSpace(v) || strings.Contains(v, "\n") {
 				t.Errorf("version %q from %q", v, text)
 			}
@@ -73,7 +79,8 @@ func FuzzWant(f *testing.F) {
 		}
 		id = pkgname.For(id, pkgname.Apt)
 		// apt takes every accepted name as a package.
-		if word := id + "=" + w.Version; strings.ContainsAny(word, " \t\n/*?;&|$`'\"\\") || id[0] == '-' || id[len(id)-1] == '-' {
+		if word := id + "=" + w.Version; strings.ContainsAny(word, " \t\n/*?;&|$`'\"\\") ||
+			id[0] == '-' || id[len(id)-1] == '-' {
 			t.Errorf("%q was let through", word)
 		}
 	})
@@ -106,7 +113,8 @@ func TestHoldsMayContinueOnTheNextLine(t *testing.T) {
 }
 
 func TestDnfIsToldWhichOfTwoArchitecturesIsMeant(t *testing.T) {
-	got := withArchitectures(transaction{install: "x", remove: []string{"x", "x.i686", "y"}}, parseRPMs("x i686 1-1\ny noarch 1-1\n"))
+	got := withArchitectures(transaction{install: "x", remove: []string{"x", "x.i686", "y"}},
+		parseRPMs("x i686 1-1\ny noarch 1-1\n"))
 	if got.install != "x.x86_64" || !slices.Equal(got.remove, []string{"x.x86_64", "x.i686", "y"}) {
 		t.Errorf("withArchitectures = %+v", got)
 	}

@@ -14,8 +14,8 @@ import (
 // errShared says that a package is not removed because an application declares it under another name.
 var errShared = errors.New("another application declares the package")
 
-// plan returns the transaction that makes a package as wanted. It simulates it, and returns an error if it would remove a package that
-// nobody asked to remove, or change one that somebody else has put on hold.
+// plan returns the transaction that makes a package as wanted. It simulates it, and returns an error if it would remove
+// a package that nobody asked to remove, or change one that somebody else has put on hold.
 func (m manager) plan(ctx context.Context, id string, w Want) (t transaction, err error) {
 	db, s, err := m.find(ctx, id)
 	if err != nil {
@@ -79,11 +79,12 @@ type collateralError struct{ verb, others, advice string }
 
 // Error implements error.
 func (e *collateralError) Error() string {
-	return fmt.Sprintf("%s it would also remove %s; remove that first if it is not needed, or %s", e.verb, e.others, e.advice)
+	return fmt.Sprintf("%s it would also remove %s; remove that first if it is not needed, or %s",
+		e.verb, e.others, e.advice)
 }
 
-// findAvailable returns the transaction that installs a package, or the only provider of a virtual one. It returns an error unless the
-// package index has it, in the stated version if any: the tools would guess.
+// findAvailable returns the transaction that installs a package, or the only provider of a virtual one. It returns an
+// error unless the package index has it, in the stated version if any: the tools would guess.
 func (m manager) findAvailable(ctx context.Context, s status, stated string) (transaction, error) {
 	t := transaction{install: s.name, from: s}
 	have, err := m.versions(ctx, s.name)
@@ -93,7 +94,8 @@ func (m manager) findAvailable(ctx context.Context, s status, stated string) (tr
 	if len(have) > 0 {
 		matching := slices.DeleteFunc(slices.Clone(have), func(v string) bool { return !m.matches(stated, v) })
 		if len(matching) == 0 {
-			return t, &notAvailableError{fmt.Sprintf("the machine's package sources do not have version %s; they have %s", stated, strings.Join(have, ", "))}
+			return t, &notAvailableError{fmt.Sprintf("the machine's package sources do not have version %s; they have %s",
+				stated, strings.Join(have, ", "))}
 		}
 		t.version = slices.MaxFunc(matching, compareVersions)
 		return t, nil
@@ -103,7 +105,8 @@ func (m manager) findAvailable(ctx context.Context, s status, stated string) (tr
 	case err != nil:
 		return t, err
 	case len(providers) == 0:
-		return t, &notAvailableError{"it does not exist in the machine's package sources; check the name and the architecture, or add the repository that has it"}
+		return t, &notAvailableError{"it does not exist in the machine's package sources; " +
+			"check the name and the architecture, or add the repository that has it"}
 	case len(providers) > 1 || stated != "":
 		return t, fmt.Errorf("it is a virtual package; name one of its providers instead: %s", strings.Join(providers, ", "))
 	}
@@ -141,8 +144,8 @@ func (m manager) peers(ctx context.Context, db database, id string, w Want) (rem
 	return removed, kept, nil
 }
 
-// changeOrUpdate is change, repeated with a new package index if the index seems outdated. A source that cannot be updated matters only
-// if no other source has the package.
+// changeOrUpdate is change, repeated with a new package index if the index seems outdated. A source that cannot be
+// updated matters only if no other source has the package.
 func (m manager) changeOrUpdate(ctx context.Context, id string, w Want) error {
 	err := m.change(ctx, id, w)
 	if !notAvailable(err) {

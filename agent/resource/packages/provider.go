@@ -39,7 +39,8 @@ type provider interface {
 	hold(ctx context.Context, s status, on bool) error
 }
 
-// recommender is a provider whose dependencies include recommended packages, which a person may have installed for their own sake.
+// recommender is a provider whose dependencies include recommended packages, which a person may have installed for
+// their own sake.
 type recommender interface {
 	// automatic returns those of the packages that were installed only as dependencies.
 	automatic(ctx context.Context, names []string) ([]string, error)
@@ -126,7 +127,8 @@ func checkName(id, manager string) error {
 		advice = "small letters, digits and + - ."
 	}
 	if !pkgname.Valid(name) || refused.MatchString(name) {
-		return fmt.Errorf("%q cannot be the name of a package for %s; use %s, or state another one in names", name, manager, advice)
+		return fmt.Errorf("%q cannot be the name of a package for %s; use %s, or state another one in names",
+			name, manager, advice)
 	}
 	return nil
 }
@@ -154,7 +156,8 @@ func (m manager) canonical(db database, id string) string {
 	return name
 }
 
-// status returns the package that an id stands for. For a virtual package, that is an installed provider if there is one.
+// status returns the package that an id stands for. For a virtual package, that is an installed provider if there is
+// one.
 func (m manager) status(ctx context.Context, db database, id string) (status, error) {
 	own := status{name: m.canonical(db, id), state: notInstalled}
 	var provider status
@@ -209,7 +212,8 @@ func bareName(dependency string) string {
 	return dependency
 }
 
-// outdatedIf returns err, as a *notAvailableError if it has one of the messages with which a tool reports a failed download.
+// outdatedIf returns err, as a *notAvailableError if it has one of the messages with which a tool reports a failed
+// download.
 func outdatedIf(err error, texts ...string) error {
 	for _, text := range texts {
 		if err != nil && strings.Contains(err.Error(), text) {

@@ -18,9 +18,12 @@ type original struct {
 	Replaced bool `json:",omitempty"` // the application stated a version or absence
 }
 
-// Record implements resource.Restorer. A package exists if it is half installed or provided by another one. For a missing package, the
-// copy lists all others, so that the dependencies that it brings can be told from those that were there.
-func (c *Collection) Record(ctx context.Context, id string, raw json.RawMessage, copies resource.Copies) (resource.Original, error) {
+// Record implements resource.Restorer. A package exists if it is half installed or provided by another one. For a
+// missing package, the copy lists all others, so that the dependencies that it brings can be told from those that were
+// there.
+func (c *Collection) Record(
+	ctx context.Context, id string, raw json.RawMessage, copies resource.Copies,
+) (resource.Original, error) {
 	m, w, err := c.want(id, raw)
 	if err != nil {
 		return resource.Original{}, err
@@ -46,7 +49,8 @@ func (c *Collection) Record(ctx context.Context, id string, raw json.RawMessage,
 }
 
 // Restore implements resource.Restorer. A package that was there stays. One that was added is removed with the
-// dependencies that it brought and that nothing needs any more. It is an error if the removal would take other packages along.
+// dependencies that it brought and that nothing needs any more. It is an error if the removal would take other packages
+// along.
 func (c *Collection) Restore(ctx context.Context, id string, r resource.Release) (resource.Plan, error) {
 	m, _, err := c.want(id, nil)
 	if err != nil {
@@ -64,7 +68,9 @@ func (c *Collection) Restore(ctx context.Context, id string, r resource.Release)
 		p.Detail = "with its configuration"
 		w.Ensure = Purged
 	}
-	once, err := r.Change.Once("packages", func() (any, error) { return m.planRemoval(ctx, w, r.Change.Unwanted(c.Name())) })
+	once, err := r.Change.Once("packages", func() (any, error) {
+		return m.planRemoval(ctx, w, r.Change.Unwanted(c.Name()))
+	})
 	if err != nil {
 		return p, fmt.Errorf("package %s: %w", id, err)
 	}
@@ -93,7 +99,8 @@ func (c *Collection) Restore(ctx context.Context, id string, r resource.Release)
 	return p, nil
 }
 
-// toOriginal plans to undo what an application has stated for a package that was there: absence, version and hold. Upgrades stay.
+// toOriginal plans to undo what an application has stated for a package that was there: absence, version and hold.
+// Upgrades stay.
 func (c *Collection) toOriginal(ctx context.Context, m manager, id string, r resource.Release) (resource.Plan, error) {
 	var old original
 	if err := r.Decode(&old); err != nil || (!old.Replaced && !r.States("hold")) {
@@ -130,10 +137,15 @@ func (c *Collection) toOriginal(ctx context.Context, m manager, id string, r res
 	if len(changes) == 0 {
 		return p, nil
 	}
-	return resource.Plan{Effect: resource.Restored, Detail: strings.Join(changes, ", "), Do: resource.Applying(c, id, want)}, nil
+	return resource.Plan{
+		Effect: resource.Restored,
+		Detail: strings.Join(changes, ", "),
+		Do:     resource.Applying(c, id, want),
+	}, nil
 }
 
-// removal is the simulated removal of all unwanted packages of a change. One simulation for each would make a dry run too slow.
+// removal is the simulated removal of all unwanted packages of a change. One simulation for each would make a dry run
+// too slow.
 type removal struct {
 	ids     []string          // of the packages that are still to be removed
 	names   []string          // the same, as the database has them
@@ -169,7 +181,8 @@ func (m manager) planRemoval(ctx context.Context, w Want, unwanted []string) (*r
 	}
 	all.exact = len(without(removed, without(all.ids, kept))) == 0 && !slices.ContainsFunc(removed, db.held)
 	dependencies, err := m.dependencies(ctx, all.names)
-	if err != nil || len(dependencies) == 0 || len(without(removed, without(slices.Concat(all.names, dependencies), kept))) > 0 {
+	if err != nil || len(dependencies) == 0 ||
+		len(without(removed, without(slices.Concat(all.names, dependencies), kept))) > 0 {
 		return all, err
 	}
 	unneeded, _ := m.simulate(ctx, transaction{remove: all.names, orphans: true}) // after a refusal, the dependencies stay

@@ -14,7 +14,8 @@ import (
 	"github.com/muster-hq/muster/agent/resource/pkgmgr"
 )
 
-// rpmDatabase is the database of dnf and zypper. Listing it takes up to a second, so the checks that follow one event share a list.
+// rpmDatabase is the database of dnf and zypper. Listing it takes up to a second, so the checks that follow one event
+// share a list.
 type rpmDatabase struct {
 	sys System
 
@@ -31,7 +32,8 @@ func (d *rpmDatabase) read(ctx context.Context) ([]status, error) {
 	if err != nil || (stamp != "" && stamp == d.stamp && time.Now().Before(d.expires)) {
 		return d.packages, err
 	}
-	r, err := pkgmgr.Query(ctx, d.sys, "rpm", "-qa", "--qf", `%{NAME} %{ARCH} %|EPOCH?{%{EPOCH}:}|%{VERSION}-%{RELEASE}[ %{PROVIDENAME}]\n`)
+	r, err := pkgmgr.Query(ctx, d.sys, "rpm", "-qa", "--qf",
+		`%{NAME} %{ARCH} %|EPOCH?{%{EPOCH}:}|%{VERSION}-%{RELEASE}[ %{PROVIDENAME}]\n`)
 	if err != nil {
 		return nil, err
 	}
@@ -65,7 +67,8 @@ func parseRPMs(text string) (packages []status) {
 	return packages
 }
 
-var rpmArch = regexp.MustCompile(`\.(noarch|x86_64(_v\d)?|i[3-6]86|aarch64|armv\dh?l|ppc64(le)?|s390x|riscv64|loongarch64)$`)
+var rpmArch = regexp.MustCompile(
+	`\.(noarch|x86_64(_v\d)?|i[3-6]86|aarch64|armv\dh?l|ppc64(le)?|s390x|riscv64|loongarch64)$`)
 
 // rpmName returns NAME.ARCH without the architecture, unless that is foreign.
 func rpmName(name string) string {
@@ -83,7 +86,8 @@ func rpmTarget(t transaction) string {
 	return t.target("-") + arch
 }
 
-// watch reports changes of the database and of the file with the holds. Queries cause events, too, but do not change the stamp.
+// watch reports changes of the database and of the file with the holds. Queries cause events, too, but do not change
+// the stamp.
 func (d *rpmDatabase) watch(ctx context.Context, holds string, changed func()) error {
 	last := ""
 	return d.sys.Watch(ctx, append(pkgmgr.RPMFiles(), holds), func(name string) {

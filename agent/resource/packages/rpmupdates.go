@@ -15,7 +15,8 @@ const dnfHasUpdates = 100
 
 // checkUpdate returns the newest versions in the cached index, also of excluded packages.
 func (p dnf) checkUpdate(ctx context.Context, options ...string) (map[string]string, error) {
-	r, err := pkgmgr.Query(ctx, p.sys, append(p.command("-q", "-C", "--setopt=*.skip_if_unavailable=0", dnfIgnoreHolds, "check-update"), options...)...)
+	r, err := pkgmgr.Query(ctx, p.sys,
+		append(p.command("-q", "-C", "--setopt=*.skip_if_unavailable=0", dnfIgnoreHolds, "check-update"), options...)...)
 	if err != nil && r.ExitCode != dnfHasUpdates {
 		return nil, err
 	}
@@ -60,7 +61,9 @@ func (p dnf) upgradeArguments(upgrades []patch.Upgrade, keep []status) (args []s
 	return args
 }
 
-func (p dnf) simulateUpgrades(ctx context.Context, upgrades []patch.Upgrade, keep []status) (map[string]string, []string, error) {
+func (p dnf) simulateUpgrades(
+	ctx context.Context, upgrades []patch.Upgrade, keep []status,
+) (map[string]string, []string, error) {
 	return p.resolve(ctx, p.upgradeArguments(upgrades, keep)...)
 }
 
@@ -75,9 +78,11 @@ var (
 	zypperFix = regexp.MustCompile(`(\S+) < ([^\s,]+)`)
 )
 
-// list returns the updates or patches that a command lists, with their versions. A repository that it skips is an error.
+// list returns the updates or patches that a command lists, with their versions. A repository that it skips is an
+// error.
 func (p zypper) list(ctx context.Context, args ...string) (map[string]string, error) {
-	r, err := pkgmgr.Query(ctx, p.sys, append([]string{"zypper", "--non-interactive", "--no-refresh", "--xmlout"}, args...)...)
+	r, err := pkgmgr.Query(ctx, p.sys,
+		append([]string{"zypper", "--non-interactive", "--no-refresh", "--xmlout"}, args...)...)
 	versions := map[string]string{}
 	for _, element := range zypperUpdate.FindAllStringSubmatch(r.Stdout, -1) {
 		values := zypperAttributes(element[1])
@@ -135,7 +140,9 @@ func (p zypper) upgradeArguments(upgrades []patch.Upgrade, options ...string) []
 	return args
 }
 
-func (p zypper) simulateUpgrades(ctx context.Context, upgrades []patch.Upgrade, _ []status) (installed map[string]string, removed []string, err error) {
+func (p zypper) simulateUpgrades(
+	ctx context.Context, upgrades []patch.Upgrade, _ []status,
+) (installed map[string]string, removed []string, err error) {
 	found, err := p.query(ctx, false, p.upgradeArguments(upgrades, "--dry-run")...)
 	installed = map[string]string{}
 	for _, s := range found {

@@ -16,12 +16,16 @@ import (
 	"github.com/muster-hq/muster/internal/collection/version"
 )
 
-// updater is a provider that knows which updates are for security. keep is installed packages that must stay in their versions.
+// updater is a provider that knows which updates are for security. keep is installed packages that must stay in their
+// versions.
 type updater interface {
 	// offers returns the newer versions in the index, by name. It needs no network.
 	offers(ctx context.Context, installed map[string]status, keep []status) (map[string]offer, error)
-	// simulateUpgrades returns the versions that commitUpgrades would install, by name, and the packages that it would remove.
-	simulateUpgrades(ctx context.Context, upgrades []patch.Upgrade, keep []status) (installed map[string]string, removed []string, err error)
+	// simulateUpgrades returns the versions that commitUpgrades would install, by name, and the packages that it would
+	// remove.
+	simulateUpgrades(
+		ctx context.Context, upgrades []patch.Upgrade, keep []status,
+	) (installed map[string]string, removed []string, err error)
 	commitUpgrades(ctx context.Context, upgrades []patch.Upgrade, keep []status) error
 }
 
@@ -142,16 +146,25 @@ func (c *Collection) Updates(ctx context.Context, declared Declared) (all []patc
 	}
 	for _, name := range slices.Sorted(maps.Keys(s.offered)) {
 		if p, ok := s.installed[name]; ok && s.order(s.offered[name].version, p.version) > 0 {
-			all = append(all, patch.Update{Name: name, Installed: p.version, Offered: s.offered[name].version, Security: s.offered[name].security, Held: s.held(name)})
+			all = append(all, patch.Update{
+				Name:      name,
+				Installed: p.version,
+				Offered:   s.offered[name].version,
+				Security:  s.offered[name].security,
+				Held:      s.held(name),
+			})
 		}
 	}
 	return all, nil
 }
 
-// Upgrade brings installed packages to newer versions from the machine's repositories, with the dependencies that these need. It refuses
-// to install another package, to downgrade or remove one, and to change one that is held. It calls begin before it changes anything.
-// It returns the versions of the wanted packages and of all that have changed, also after an error of the package manager.
-func (c *Collection) Upgrade(ctx context.Context, wanted []patch.Upgrade, declared Declared, begin func([]patch.Upgrade) error) (done []patch.Upgrade, err error) {
+// Upgrade brings installed packages to newer versions from the machine's repositories, with the dependencies that these
+// need. It refuses to install another package, to downgrade or remove one, and to change one that is held. It calls
+// begin before it changes anything. It returns the versions of the wanted packages and of all that have changed, also
+// after an error of the package manager.
+func (c *Collection) Upgrade(
+	ctx context.Context, wanted []patch.Upgrade, declared Declared, begin func([]patch.Upgrade) error,
+) (done []patch.Upgrade, err error) {
 	s, err := c.updater()
 	if err != nil {
 		return nil, err
@@ -204,7 +217,8 @@ func (s *survey) planUpgrades(ctx context.Context, wanted []patch.Upgrade) (todo
 		return nil, nil, err
 	}
 	if len(removed) > 0 {
-		return nil, nil, fmt.Errorf("these updates would remove %s, and patching removes nothing", strings.Join(removed, ", "))
+		return nil, nil, fmt.Errorf("these updates would remove %s, and patching removes nothing",
+			strings.Join(removed, ", "))
 	}
 	for _, name := range slices.Sorted(maps.Keys(versions)) {
 		p, ok := s.installed[name]
@@ -232,7 +246,8 @@ func (s *survey) checkOffered(ctx context.Context, u patch.Upgrade) (err error) 
 		}
 	}
 	if !ok || (o.version != u.After && (s.order(u.After, o.version) > 0 || !slices.Contains(o.allowed, u.After))) {
-		return fmt.Errorf("the machine's repositories no longer offer version %s of %s: patch again for a new plan", u.After, u.Name)
+		return fmt.Errorf("the machine's repositories no longer offer version %s of %s: patch again for a new plan",
+			u.After, u.Name)
 	}
 	return nil
 }
@@ -251,7 +266,8 @@ func (s *survey) differences(before map[string]status, wanted []patch.Upgrade) (
 func (s *survey) verifyUpgrades(upgrades []patch.Upgrade) error {
 	for _, u := range upgrades {
 		if p := s.installed[u.Name]; !p.installed() || p.version != u.After {
-			return fmt.Errorf("%s ended without an error, but %s is %s in version %s instead of %s", s.name, u.Name, cmp.Or(p.state, notInstalled), p.version, u.After)
+			return fmt.Errorf("%s ended without an error, but %s is %s in version %s instead of %s",
+				s.name, u.Name, cmp.Or(p.state, notInstalled), p.version, u.After)
 		}
 	}
 	return nil

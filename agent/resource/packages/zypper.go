@@ -102,18 +102,21 @@ func (p zypper) query(ctx context.Context, ignoreHolds bool, args ...string) ([]
 		c.Env = append(c.Env, "ZYPP_CONF="+conf)
 	}
 	r, err := pkgmgr.Run(ctx, p.sys, c)
-	if err == nil || slices.Contains([]int{zypperRebootNeeded, zypperRestartNeeded, zypperFoundNothing, zypperSkippedRepos}, r.ExitCode) {
+	if err == nil ||
+		slices.Contains([]int{zypperRebootNeeded, zypperRestartNeeded, zypperFoundNothing, zypperSkippedRepos}, r.ExitCode) {
 		return parseSolvables(r.Stdout), nil
 	}
 	if problems := captures(zypperProblem, r.Stdout); len(problems) > 0 {
-		text := strings.NewReplacer("&apos;", "'", "&quot;", `"`, "&lt;", "<", "&gt;", ">", "&amp;", "&").Replace(strings.Join(problems, "; "))
+		text := strings.NewReplacer("&apos;", "'", "&quot;", `"`, "&lt;", "<", "&gt;", ">", "&amp;",
+			"&").Replace(strings.Join(problems, "; "))
 		err = fmt.Errorf("zypper refuses the change: %.1000s", strings.Join(strings.Fields(text), " "))
 	}
 	return nil, err
 }
 
 func (p zypper) search(ctx context.Context, name string) ([]solvable, error) {
-	return p.query(ctx, false, "search", "--details", "--type=package", "--provides", "--match-exact", "--case-sensitive", "--", rpmArch.ReplaceAllString(name, ""))
+	return p.query(ctx, false, "search", "--details", "--type=package", "--provides", "--match-exact",
+		"--case-sensitive", "--", rpmArch.ReplaceAllString(name, ""))
 }
 
 func (p zypper) versions(ctx context.Context, name string) (versions []string, err error) {

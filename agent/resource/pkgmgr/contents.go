@@ -43,7 +43,8 @@ func (f File) Verify(content io.Reader) error {
 		return err
 	}
 	// apk 3 shortens SHA-256.
-	if (f.Digest != "" && strings.HasPrefix(hex.EncodeToString(long.Sum(nil)), f.Digest)) || hex.EncodeToString(short.Sum(nil)) == f.Digest {
+	if (f.Digest != "" && strings.HasPrefix(hex.EncodeToString(long.Sum(nil)), f.Digest)) ||
+		hex.EncodeToString(short.Sum(nil)) == f.Digest {
 		return nil
 	}
 	return fmt.Errorf("it is not the version of package %s", f.Package)
@@ -63,7 +64,8 @@ func Owner(ctx context.Context, s System, paths ...string) string {
 	return owner
 }
 
-// Contents calls each for the files of packages of rpm, pacman and apk. It covers at least the named packages and the owners of the paths.
+// Contents calls each for the files of packages of rpm, pacman and apk. It covers at least the named packages and the
+// owners of the paths.
 func Contents(ctx context.Context, s System, packages, paths []string, each func(File)) error {
 	if s.Confined() {
 		return nil

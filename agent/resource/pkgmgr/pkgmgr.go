@@ -1,5 +1,5 @@
-// Package pkgmgr finds the machine's package manager, and has what several collections need of it: its locks, its way to run, and the files
-// of its packages.
+// Package pkgmgr finds the machine's package manager, and has what several collections need of it: its locks, its way
+// to run, and the files of its packages.
 package pkgmgr
 
 import (
@@ -43,7 +43,8 @@ func inRPMDirs(names ...string) (paths []string) {
 	return paths
 }
 
-// RPMFiles returns the files of rpm's database that transactions change, in all its places and formats. Queries touch an empty one.
+// RPMFiles returns the files of rpm's database that transactions change, in all its places and formats. Queries touch
+// an empty one.
 func RPMFiles() []string {
 	return inRPMDirs("rpmdb.sqlite", "rpmdb.sqlite-wal", "Packages", "Packages.db")
 }
@@ -65,7 +66,9 @@ func kinds() []kind {
 	return []kind{
 		{pkgname.Apt, []string{"apt-get"}, []string{"debian", "ubuntu"}, []string{DpkgStatus}},
 		{pkgname.Dnf, []string{"dnf", "dnf5", "yum"}, []string{"fedora", "rhel", "centos", "amzn"}, RPMFiles()},
-		{pkgname.Zypper, []string{"zypper"}, []string{"suse", "opensuse", "opensuse-leap", "opensuse-tumbleweed", "sles"}, RPMFiles()},
+		{pkgname.Zypper, []string{"zypper"}, []string{
+			"suse", "opensuse", "opensuse-leap", "opensuse-tumbleweed", "sles",
+		}, RPMFiles()},
 		{pkgname.Pacman, []string{"pacman"}, []string{"arch"}, []string{PacmanLocal + "/ALPM_DB_VERSION"}},
 		{pkgname.Apk, []string{"apk"}, []string{"alpine"}, []string{ApkInstalled}},
 	}
@@ -74,14 +77,15 @@ func kinds() []kind {
 // ErrNone is returned by Detect for a machine without a package manager.
 var ErrNone = errors.New("this machine has none of apt, dnf, yum, zypper, pacman and apk")
 
-// Detect returns the package manager that setting names. For "" it chooses among the installed ones: that of the distribution, else one
-// whose database is in use, else the first. It starts no program.
+// Detect returns the package manager that setting names. For "" it chooses among the installed ones: that of the
+// distribution, else one whose database is in use, else the first. It starts no program.
 func Detect(f Files, setting string) (Manager, error) {
 	all := kinds()
 	if i := slices.IndexFunc(all, func(k kind) bool { return k.name == setting }); i >= 0 {
 		m, err := all[i].find(f, "the agent's setting package-manager names "+setting)
 		if errors.Is(err, ErrNone) {
-			err = fmt.Errorf("the agent's setting package-manager names %s, which is not installed; install it or remove the setting", setting)
+			err = fmt.Errorf(
+				"the agent's setting package-manager names %s, which is not installed; install it or remove the setting", setting)
 		}
 		return m, err
 	}
@@ -106,7 +110,8 @@ func Detect(f Files, setting string) (Manager, error) {
 		}
 	}
 	for _, k := range all {
-		if m, err := k.find(f, "neither /etc/os-release nor a database points to a package manager"); !errors.Is(err, ErrNone) {
+		if m, err := k.find(f,
+			"neither /etc/os-release nor a database points to a package manager"); !errors.Is(err, ErrNone) {
 			return m, err
 		}
 	}
@@ -149,7 +154,8 @@ func firstFile(f Files, names []string) (string, error) {
 	return "", nil
 }
 
-// Stamp returns a string that changes when one of the files is written. Empty files and those that the agent may not use count as missing.
+// Stamp returns a string that changes when one of the files is written. Empty files and those that the agent may not
+// use count as missing.
 func Stamp(f Files, names ...string) (string, error) {
 	var stamp strings.Builder
 	for _, name := range names {

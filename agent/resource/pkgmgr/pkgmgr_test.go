@@ -31,7 +31,8 @@ func TestDetectPrefersSettingThenDistributionThenDatabase(t *testing.T) {
 			names = append(names, "/usr/bin/"+program)
 		}
 		for _, name := range names {
-			if err := errors.Join(m.MkdirAll(path.Dir(name)), os.WriteFile(m.HostPath(name), []byte(c.release), 0o755)); err != nil {
+			if err := errors.Join(m.MkdirAll(path.Dir(name)),
+				os.WriteFile(m.HostPath(name), []byte(c.release), 0o755)); err != nil {
 				t.Fatal(err)
 			}
 		}

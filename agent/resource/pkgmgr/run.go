@@ -92,7 +92,8 @@ func flocked(f Files, name string) bool {
 		return false
 	}
 	for line := range strings.Lines(locks) { // the device is not compared: overlayfs and btrfs show another one there
-		if strings.Contains(line, "FLOCK") && strings.Contains(line, "WRITE") && strings.Contains(line, fmt.Sprintf(":%d ", st.Ino)) {
+		if strings.Contains(line, "FLOCK") && strings.Contains(line, "WRITE") &&
+			strings.Contains(line, fmt.Sprintf(":%d ", st.Ino)) {
 			return true
 		}
 	}
@@ -101,7 +102,12 @@ func flocked(f Files, name string) bool {
 
 // Command returns the command for a tool of a package manager other than apt.
 func Command(argv ...string) sys.Command {
-	return sys.Command{Argv: argv, Env: []string{"HOME=/root", "ZYPP_LOCK_TIMEOUT=600"}, Limit: 16 << 20, Grace: 20 * time.Second}
+	return sys.Command{
+		Argv:  argv,
+		Env:   []string{"HOME=/root", "ZYPP_LOCK_TIMEOUT=600"},
+		Limit: 16 << 20,
+		Grace: 20 * time.Second,
+	}
 }
 
 // Query runs a tool that changes nothing. Any status but 0 is an error, and comes with the result.
@@ -150,8 +156,8 @@ type Editor interface {
 	WriteFile(name string, content []byte, a sys.Attr) error
 }
 
-// Edit replaces the text of a configuration file, and keeps its owner, its mode and links to it. Edits wait for each other, since holds and
-// repositories may share a file.
+// Edit replaces the text of a configuration file, and keeps its owner, its mode and links to it. Edits wait for each
+// other, since holds and repositories may share a file.
 func Edit(e Editor, name string, edit func(text string) string) error {
 	lock, err := os.OpenFile("/run/muster-packages.lock", os.O_CREATE|os.O_RDWR, 0o600)
 	if err != nil {
@@ -186,7 +192,8 @@ func Edit(e Editor, name string, edit func(text string) string) error {
 	return e.WriteFile(name, []byte(edit(text)), attr)
 }
 
-// CutSection splits an INI file around a section, which ends with its last setting. Without the section, before is the whole text.
+// CutSection splits an INI file around a section, which ends with its last setting. Without the section, before is the
+// whole text.
 func CutSection(text, name string) (before, section, after string) {
 	start := len(text)
 	end := len(text)

@@ -6,7 +6,8 @@ import (
 	"path"
 )
 
-// Beside returns a hidden name in the directory of name, such as /etc/.motd.muster-original, to which it can be renamed.
+// Beside returns a hidden name in the directory of name, such as /etc/.motd.muster-original, to which it can be
+// renamed.
 func Beside(name, purpose string) string {
 	base := path.Base(name)
 	if len(base) > 200 {

@@ -130,7 +130,12 @@ func (st Stated) Attr(perm uint32) sys.Attr {
 func Describe(s System, name string, i sys.Info) resource.State {
 	const form = "2006-01-02T15:04:05.000-0700"
 	return resource.State{
-		"present": true, "path": name, "owner": s.UserName(int(i.UID)), "group": s.GroupName(int(i.GID)),
-		"mode": FormatMode(i.Perm), "creationTime": i.Changed.UTC().Format(form), "modificationTime": i.Modified.UTC().Format(form),
+		"present":          true,
+		"path":             name,
+		"owner":            s.UserName(int(i.UID)),
+		"group":            s.GroupName(int(i.GID)),
+		"mode":             FormatMode(i.Perm),
+		"creationTime":     i.Changed.UTC().Format(form),
+		"modificationTime": i.Modified.UTC().Format(form),
 	}
 }

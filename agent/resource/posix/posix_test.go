@@ -33,7 +33,8 @@ func TestResolveErrors(t *testing.T) {
 		{"", "", "100644", "octal"}, {"", "", "rw-r--r--", "octal"}, {"", "", "0o644", "octal"}, {"", "", "77777", "octal"},
 	} {
 		for _, unprivileged := range []bool{false, true} {
-			if _, err := posix.Resolve(t.Context(), accounts{unprivileged}, c.owner, c.group, c.mode); err == nil || !strings.Contains(err.Error(), c.text) {
+			if _, err := posix.Resolve(t.Context(), accounts{unprivileged}, c.owner, c.group, c.mode); err == nil ||
+				!strings.Contains(err.Error(), c.text) {
 				t.Errorf("Resolve(%+v) = %v, want %q", c, err, c.text)
 			}
 		}
@@ -45,7 +46,14 @@ func TestCompareModesAsNumbers(t *testing.T) {
 		mode string
 		perm uint32
 		same bool
-	}{{"644", 0o644, true}, {"0644", 0o644, true}, {"00644", 0o644, true}, {"4755", 0o4755, true}, {"755", 0o4755, false}, {"000", 0, true}} {
+	}{
+		{"644", 0o644, true},
+		{"0644", 0o644, true},
+		{"00644", 0o644, true},
+		{"4755", 0o4755, true},
+		{"755", 0o4755, false},
+		{"000", 0, true},
+	} {
 		st, err := posix.Resolve(t.Context(), accounts{}, "", "", c.mode)
 		if err != nil {
 			t.Fatal(err)
@@ -62,8 +70,10 @@ func TestCompareModesAsNumbers(t *testing.T) {
 	}
 	var d resource.Diff
 	st.Compare(accounts{}, sys.Info{Perm: 0o4755}, &d)
-	want := resource.Diff{Expected: resource.State{"owner": "web", "group": "web", "mode": "0600"},
-		Observed: resource.State{"owner": "root", "group": "root", "mode": "4755"}}
+	want := resource.Diff{
+		Expected: resource.State{"owner": "web", "group": "web", "mode": "0600"},
+		Observed: resource.State{"owner": "root", "group": "root", "mode": "4755"},
+	}
 	if !reflect.DeepEqual(d, want) {
 		t.Errorf("Compare = %+v, want %+v", d, want)
 	}
@@ -78,7 +88,10 @@ type calls struct {
 	fail error
 }
 
-func (c *calls) Chown(string, int, int) error { c.done = append(c.done, "chown"); return c.fail }
+func (c *calls) Chown(string, int, int) error {
+	c.done = append(c.done, "chown")
+	return c.fail
+}
 func (c *calls) Chmod(_ string, p uint32) error {
 	c.done = append(c.done, "chmod "+posix.FormatMode(p))
 	return nil

@@ -31,8 +31,15 @@ func Changes(s System, from, to sys.Attr) []string {
 	return out
 }
 
-// Remaining returns a recorded file or directory that still belongs to an account after a change, or "". attribute is "owner" or "group".
-func Remaining(ctx context.Context, c resource.Change, lstat func(string) (sys.Info, error), attribute, account string, number int) string {
+// Remaining returns a recorded file or directory that still belongs to an account after a change, or "". attribute is
+// "owner" or "group".
+func Remaining(
+	ctx context.Context,
+	c resource.Change,
+	lstat func(string) (sys.Info, error),
+	attribute, account string,
+	number int,
+) string {
 	for _, collection := range []string{"directories", "files"} {
 		for _, name := range c.Recorded(collection) {
 			i, err := lstat(name)

@@ -37,7 +37,9 @@ func (aptSources) check(_ string, s aptsource.Source) error {
 	if strings.Contains(s.Option(aptsource.SignedBy), "https:") {
 		return errors.New("for apt, signed-by cannot be a URL; make the key a file of the application")
 	}
-	return checkOptions(s, pkgname.Apt, []string{aptsource.Architectures, aptsource.CheckValidUntil, aptsource.SignedBy, aptsource.Trusted})
+	return checkOptions(s, pkgname.Apt, []string{
+		aptsource.Architectures, aptsource.CheckValidUntil, aptsource.SignedBy, aptsource.Trusted,
+	})
 }
 
 func (p aptSources) add(ctx context.Context, id string, source aptsource.Source, create bool) error {
@@ -93,7 +95,8 @@ func (p aptSources) trySource(ctx context.Context, id string, source aptsource.S
 			return fmt.Errorf("apt cannot use it together with the machine's other sources: %s", apt.ErrorText(r))
 		}
 	}
-	alone = append(alone, "-o", "Dir::Etc::sourceparts=/dev/null", "-o", "APT::Get::List-Cleanup=0", "-o", "APT::Update::Error-Mode=any",
+	alone = append(alone, "-o", "Dir::Etc::sourceparts=/dev/null", "-o",
+		"APT::Get::List-Cleanup=0", "-o", "APT::Update::Error-Mode=any",
 		"-o", "Dir::Cache::pkgcache=", "-o", "Dir::Cache::srcpkgcache=")
 	err = apt.Update(ctx, p.sys, p.lockWait, alone...)
 	switch {

@@ -66,7 +66,8 @@ func (dnf) render(id string, s aptsource.Source, notes string) string {
 
 var dnfUnsignedIndex = regexp.MustCompile(`repomd\.xml\.asc|signature is not available`)
 
-// try verifies the index if it is signed. Many repositories sign only their packages, which dnf verifies when it installs them.
+// try verifies the index if it is signed. Many repositories sign only their packages, which dnf verifies when it
+// installs them.
 func (d dnf) try(ctx context.Context, _, entry, dir string) error {
 	fetch := func(settings string) error {
 		if err := d.sys.WriteFile(dir+"/trial.repo", []byte(entry+"skip_if_unavailable=0\n"+settings), readable); err != nil {
@@ -98,17 +99,19 @@ func (zypper) render(id string, s aptsource.Source, notes string) string {
 	return renderRepo(id, s, notes) + "autorefresh=1\n"
 }
 
-// try uses a cache of its own: zypper deletes the indexes of repositories that it does not see. It also deletes the index of an earlier
-// location, so that the next command fetches the new one.
+// try uses a cache of its own: zypper deletes the indexes of repositories that it does not see. It also deletes the
+// index of an earlier location, so that the next command fetches the new one.
 func (z zypper) try(ctx context.Context, id, entry, dir string) error {
 	if err := z.sys.WriteFile(dir+"/trial.repo", []byte(entry), readable); err != nil {
 		return err
 	}
-	_, err := pkgmgr.Query(ctx, z.sys, "zypper", "--non-interactive", "--reposd-dir", dir, "--cache-dir", dir+"/cache", "refresh")
+	_, err := pkgmgr.Query(ctx, z.sys, "zypper", "--non-interactive", "--reposd-dir",
+		dir, "--cache-dir", dir+"/cache", "refresh")
 	if err != nil {
 		return err
 	}
-	return errors.Join(os.RemoveAll("/var/cache/zypp/raw/"+safeName(id)), os.RemoveAll("/var/cache/zypp/solv/"+safeName(id)))
+	return errors.Join(os.RemoveAll("/var/cache/zypp/raw/"+safeName(id)),
+		os.RemoveAll("/var/cache/zypp/solv/"+safeName(id)))
 }
 
 type pacman struct {
@@ -130,7 +133,8 @@ func (pacman) render(id string, s aptsource.Source, notes string) string {
 	return fmt.Sprintf("[%s]\n%s\n%sSigLevel = %s\nServer = %s\n", safeName(id), fileHeader, notes, level, s.URL)
 }
 
-// try fetches the index twice: one with a bad signature in the machine's directory would make every command fail, and so would none.
+// try fetches the index twice: one with a bad signature in the machine's directory would make every command fail, and
+// so would none.
 func (p pacman) try(ctx context.Context, _, entry, dir string) error {
 	text, err := pkgmgr.ReadFile(p.sys, pkgmgr.PacmanConf)
 	_, options, _ := pkgmgr.CutSection(text, "options")

@@ -66,19 +66,25 @@ func (e entries) check(id string, s aptsource.Source) error {
 	if s.URL == "" {
 		return nil
 	}
-	if scheme, _, _ := strings.Cut(s.URL, ":"); s.Suite != aptsource.Flat || !slices.Contains([]string{"http", "https", "ftp", "file"}, scheme) {
-		return fmt.Errorf(`its location is one for apt, but this machine uses %s; state a URL alone, or "managers": ["apt"] to skip it here`, e.manager)
+	if scheme, _, _ := strings.Cut(s.URL, ":"); s.Suite != aptsource.Flat ||
+		!slices.Contains([]string{"http", "https", "ftp", "file"}, scheme) {
+		return fmt.Errorf(
+			`its location is one for apt, but this machine uses %s; state a URL alone, or "managers": ["apt"] to skip it here`,
+			e.manager)
 	}
 	for _, key := range strings.FieldsFunc(s.Option(aptsource.SignedBy), func(r rune) bool { return r == ',' }) {
 		if !path.IsAbs(key) && (e.manager != pkgname.Dnf || !strings.HasPrefix(key, "https:")) {
-			return fmt.Errorf("for %s, signed-by must be the path of a key file; make the key a file of the application", e.manager)
+			return fmt.Errorf("for %s, signed-by must be the path of a key file; make the key a file of the application",
+				e.manager)
 		}
 	}
 	return checkOptions(s, e.manager, e.options())
 }
 
 func (entries) format(s aptsource.Source) string {
-	s.Options = slices.DeleteFunc(slices.Clone(s.Options), func(o aptsource.Option) bool { return o.Name == aptsource.Trusted && o.Value == "no" })
+	s.Options = slices.DeleteFunc(slices.Clone(s.Options), func(o aptsource.Option) bool {
+		return o.Name == aptsource.Trusted && o.Value == "no"
+	})
 	return strings.TrimSuffix(s.String(), " "+s.Suite)
 }
 
@@ -105,8 +111,8 @@ func (e entries) find(id string) (f sourceFile, there bool, err error) {
 
 var entryURL = regexp.MustCompile(`^(@\w+ +)?([a-z]+:)?/`)
 
-// parseEntry reads an entry of any dialect. Settings that a location does not have appear as options, so that the two differ, and without
-// their values, which may be passwords.
+// parseEntry reads an entry of any dialect. Settings that a location does not have appear as options, so that the two
+// differ, and without their values, which may be passwords.
 func parseEntry(entry string) (s aptsource.Source) {
 	options := map[string]string{}
 	var urls []string
@@ -121,7 +127,8 @@ func parseEntry(entry string) (s aptsource.Source) {
 			urls = append(urls, aptsource.Redact(line))
 		case key+"=" == noteSignedBy, key == "gpgkey":
 			options[aptsource.SignedBy] = strings.Join(strings.Fields(strings.ReplaceAll(value, "file://", "")), ",")
-		case !assigns, line[0] == '#', line[0] == ';', line == "path=/", slices.Contains([]string{"name", "type", "autorefresh", "keeppackages"}, key):
+		case !assigns, line[0] == '#', line[0] == ';', line == "path=/",
+			slices.Contains([]string{"name", "type", "autorefresh", "keeppackages"}, key):
 		case key == "baseurl", key == "server":
 			urls = append(urls, value)
 		case key == "mirrorlist", key == "metalink":
@@ -204,7 +211,9 @@ func (e entries) add(ctx context.Context, id string, s aptsource.Source, _ bool)
 	defer os.RemoveAll(dir)
 	entry := e.render(id, s, comments)
 	if err := e.try(ctx, id, entry, dir); err != nil {
-		return fmt.Errorf("it is not added, since %s cannot fetch or verify its index; check the URL, and the key in [signed-by=FILE]: %w", e.manager, err)
+		return fmt.Errorf(
+			"it is not added, since %s cannot fetch or verify its index; check the URL, and the key in [signed-by=FILE]: %w",
+			e.manager, err)
 	}
 	if err = e.put(ctx, id, entry); err != nil {
 		if now, readErr := e.entry(id); readErr != nil || now != old {
@@ -216,7 +225,8 @@ func (e entries) add(ctx context.Context, id string, s aptsource.Source, _ bool)
 
 func (e entries) remove(ctx context.Context, id string) error { return e.put(ctx, id, "") }
 
-// put replaces an entry. It first deletes the imported keys that only the old entry needs, since nothing remembers them afterwards.
+// put replaces an entry. It first deletes the imported keys that only the old entry needs, since nothing remembers them
+// afterwards.
 func (e entries) put(ctx context.Context, id, entry string) error {
 	others, err := e.others(id)
 	old, readErr := e.entry(id)
@@ -252,7 +262,11 @@ func (e entries) restore(_ context.Context, id string, r resource.Release) (reso
 	if err == nil && !r.Purge {
 		err = r.Decode(&old)
 	}
-	p := resource.Plan{Effect: resource.Restored, Detail: "location", Do: func(ctx context.Context) error { return e.put(ctx, id, old) }}
+	p := resource.Plan{
+		Effect: resource.Restored,
+		Detail: "location",
+		Do:     func(ctx context.Context) error { return e.put(ctx, id, old) },
+	}
 	switch {
 	case err != nil || is+old == "":
 		return resource.Plan{Effect: resource.Missing}, err

@@ -7,7 +7,8 @@ import (
 )
 
 func TestEntriesOfOthersShowNoPasswords(t *testing.T) {
-	got := entries{}.format(parseEntry("[x]\nbaseurl=https://me:secret@example.com/$basearch\npassword=secret\ngpgcheck=0\nenabled=0\npath=/\n;old=1\n"))
+	got := entries{}.format(parseEntry(
+		"[x]\nbaseurl=https://me:secret@example.com/$basearch\npassword=secret\ngpgcheck=0\nenabled=0\npath=/\n;old=1\n"))
 	if want := "[enabled=0 password=*** trusted=yes] https://***@example.com/$basearch"; got != want {
 		t.Errorf("got %q, want %q", got, want)
 	}
@@ -16,7 +17,8 @@ func TestEntriesOfOthersShowNoPasswords(t *testing.T) {
 // FuzzEntry checks that each accepted location is read as it was written: anything else would be permanent drift.
 func FuzzEntry(f *testing.F) {
 	f.Add("http://example.com/centos/$releasever/os/$basearch/")
-	f.Add("[mirrors=metalink priority=10 signed-by=https://example.com/key,/etc/key] https://example.com/metalink?repo=epel-9&arch=$basearch")
+	f.Add("[mirrors=metalink priority=10 signed-by=https://example.com/key,/etc/key] " +
+		"https://example.com/metalink?repo=epel-9&arch=$basearch")
 	f.Add("[trusted=yes] file:///srv/repo")
 	f.Add("[trusted=no] https://example.com/$repo/os/$arch")
 	f.Fuzz(func(t *testing.T, location string) {

@@ -52,7 +52,12 @@ func TestApt(t *testing.T) {
 	}
 	c := repos.New(m, repos.Options{LockWait: time.Minute})
 	resourcetest.Run(t, c, resourcetest.Case{
-		ID: "Our repository", Want: want(signed), Other: want(trusted), Absent: `{"ensure":"absent"}`, Snapshot: snapshot, Slow: true,
+		ID:       "Our repository",
+		Want:     want(signed),
+		Other:    want(trusted),
+		Absent:   `{"ensure":"absent"}`,
+		Snapshot: snapshot,
+		Slow:     true,
 		Invalid: map[string]string{
 			want("file:/srv/flat\nTrusted: yes"):                 "write one line",
 			want("https://joe:hush@deb.example.com s main"):      "login or password",
@@ -129,7 +134,8 @@ func ownSources(t *testing.T, c *repos.Collection) {
 		t.Fatal(err)
 	}
 	defer os.Remove(own)
-	if _, err := c.Apply(t.Context(), "debian", json.RawMessage(want(signed))); err == nil || !strings.Contains(err.Error(), "another name") {
+	if _, err := c.Apply(t.Context(), "debian", json.RawMessage(want(signed))); err == nil ||
+		!strings.Contains(err.Error(), "another name") {
 		t.Errorf("Apply over the machine's own sources: %v", err)
 	}
 	if d := apply(t, c, "debian", `{"ensure":"absent"}`); !d.Empty() {

@@ -37,9 +37,11 @@ func (e entries) keyDigest(s aptsource.Source) (string, error) {
 	return hex.EncodeToString(sum.Sum(nil)), nil
 }
 
-// importKeys makes the machine trust the keys of a source, and returns the comments for its entry. ours are the keys that were imported
-// before. added are the new ones, also after an error.
-func (e entries) importKeys(ctx context.Context, s aptsource.Source, ours []string) (comments string, added []string, err error) {
+// importKeys makes the machine trust the keys of a source, and returns the comments for its entry. ours are the keys
+// that were imported before. added are the new ones, also after an error.
+func (e entries) importKeys(
+	ctx context.Context, s aptsource.Source, ours []string,
+) (comments string, added []string, err error) {
 	ring, ok := e.dialect.(keyring)
 	if !ok || len(s.KeyFiles()) == 0 {
 		return "", nil, nil
@@ -67,7 +69,11 @@ func (e entries) importKeys(ctx context.Context, s aptsource.Source, ours []stri
 		}
 	}
 	digest, err := e.keyDigest(s)
-	lines := []string{noteSignedBy + s.Option(aptsource.SignedBy), noteDigest + digest, noteImported + strings.Join(imported, " ")}
+	lines := []string{
+		noteSignedBy + s.Option(aptsource.SignedBy),
+		noteDigest + digest,
+		noteImported + strings.Join(imported, " "),
+	}
 	return strings.Join(lines, "\n") + "\n", added, err
 }
 
@@ -92,7 +98,8 @@ var primaryKey = regexp.MustCompile(`(?m)^pub:.*\n(?:rvk:.*\n)*fpr:+([0-9A-F]{40
 
 // fingerprints returns the primary keys that gpg lists.
 func fingerprints(ctx context.Context, s System, args ...string) (keys []string, err error) {
-	r, err := pkgmgr.Query(ctx, s, append([]string{"gpg", "--batch", "--no-options", "--with-colons", "--trust-model=always"}, args...)...)
+	r, err := pkgmgr.Query(ctx, s,
+		append([]string{"gpg", "--batch", "--no-options", "--with-colons", "--trust-model=always"}, args...)...)
 	for _, match := range primaryKey.FindAllStringSubmatch(r.Stdout, -1) {
 		keys = append(keys, match[1])
 	}

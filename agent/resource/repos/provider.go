@@ -84,7 +84,8 @@ func (c *Collection) request(id string, raw json.RawMessage) (r request, err err
 func checkOptions(s aptsource.Source, manager string, known []string) error {
 	for _, o := range s.Options {
 		if !slices.Contains(known, o.Name) {
-			return fmt.Errorf("this machine uses %s, which has no option %s, only %s; remove it, or state the managers that the repository is for",
+			return fmt.Errorf("this machine uses %s, which has no option %s, only %s; "+
+				"remove it, or state the managers that the repository is for",
 				manager, o.Name, strings.Join(known, ", "))
 		}
 	}

@@ -1,4 +1,5 @@
-// Package repos manages the repositories of apt, dnf or yum, zypper, pacman and apk. The id is a name that the owner chose.
+// Package repos manages the repositories of apt, dnf or yum, zypper, pacman and apk. The id is a name that the owner
+// chose.
 package repos
 
 import (
@@ -60,7 +61,8 @@ type Want struct {
 	Ensure string `json:"ensure"`
 	// Location is the repository in one line, in the format of aptsource.Parse; "" is not stated.
 	Location string `json:"location"`
-	// Managers lists the package managers that the repository is for; none means all. On other machines nothing is compared or changed.
+	// Managers lists the package managers that the repository is for; none means all. On other machines nothing is
+	// compared or changed.
 	Managers []string `json:"managers"`
 }
 
@@ -85,7 +87,8 @@ func safeName(id string) string {
 
 func parse(id string, raw json.RawMessage) (w Want, source aptsource.Source, err error) {
 	if id == "" || len(id) > maxName || !utf8.ValidString(id) || strings.ContainsFunc(id, unicode.IsControl) {
-		return w, source, fmt.Errorf("%q cannot be the name of a repository; use up to %d bytes of printable text", id, maxName)
+		return w, source, fmt.Errorf("%q cannot be the name of a repository; use up to %d bytes of printable text",
+			id, maxName)
 	}
 	if err := resource.Decode(raw, &w); err != nil {
 		return w, source, err

@@ -8,7 +8,9 @@ import (
 )
 
 // Record implements resource.Restorer.
-func (c *Collection) Record(ctx context.Context, id string, _ json.RawMessage, copies resource.Copies) (resource.Original, error) {
+func (c *Collection) Record(
+	ctx context.Context, id string, _ json.RawMessage, copies resource.Copies,
+) (resource.Original, error) {
 	r, err := c.request(id, nil)
 	if err != nil {
 		return resource.Original{}, err

@@ -34,8 +34,12 @@ func render(s aptsource.Source) []byte {
 		field(fieldComponents, strings.Join(s.Components, " "))
 	}
 	for _, o := range s.Options {
-		name := map[string]string{aptsource.Architectures: fieldArchitectures, aptsource.CheckValidUntil: "Check-Valid-Until",
-			aptsource.SignedBy: "Signed-By", aptsource.Trusted: "Trusted"}[o.Name]
+		name := map[string]string{
+			aptsource.Architectures:   fieldArchitectures,
+			aptsource.CheckValidUntil: "Check-Valid-Until",
+			aptsource.SignedBy:        "Signed-By",
+			aptsource.Trusted:         "Trusted",
+		}[o.Name]
 		field(name, strings.ReplaceAll(o.Value, ",", " "))
 	}
 	return []byte(b.String())
@@ -95,7 +99,8 @@ func splitStanzas(text string) ([]map[string]string, error) {
 func stanzaLine(fields map[string]string) string {
 	var s aptsource.Source
 	for name, value := range fields {
-		words := strings.FieldsFunc(value, func(r rune) bool { return r <= ' ' }) // not at commas, which a password may contain
+		// Not at commas, which a password may contain.
+		words := strings.FieldsFunc(value, func(r rune) bool { return r <= ' ' })
 		for i := range words {
 			words[i] = aptsource.Redact(words[i])
 		}

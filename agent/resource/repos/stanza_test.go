@@ -8,7 +8,8 @@ import (
 )
 
 func TestRender(t *testing.T) {
-	s, err := aptsource.Parse("[signed-by=/etc/apt/keyrings/a.asc arch=amd64,arm64] https://deb.example.com/debian bookworm main contrib", nil)
+	s, err := aptsource.Parse(
+		"[signed-by=/etc/apt/keyrings/a.asc arch=amd64,arm64] https://deb.example.com/debian bookworm main contrib", nil)
 	if err != nil {
 		t.Fatal(err)
 	}
@@ -35,7 +36,10 @@ func TestRead(t *testing.T) {
 		plain + "Signed-By:\n -----BEGIN PGP PUBLIC KEY BLOCK-----\n .\n x\n":           {location: "[signed-by=(a key in the file)] http://a.example s main"},
 		"Types: deb deb-src\nURIs: http://a.example\nSuites: s t\nComponents: main\n":   {location: "[types=deb,deb-src] http://a.example s + t main"},
 		"URIs: http://joe:hu,sh@a.example\n http://b.example\nSuites: ./\nTypes: deb\n": {location: "http://***@a.example + http://b.example ./"},
-		plain + "\n" + plain:                     {location: "http://a.example s main; http://a.example s main", foreign: true},
+		plain + "\n" + plain: {
+			location: "http://a.example s main; http://a.example s main",
+			foreign:  true,
+		},
 		fileHeader + "\n" + plain + "\n" + plain: {location: "http://a.example s main; http://a.example s main"},
 		"deb http://a.example s main\n":          {location: "(not in the form of apt's sources)"},
 		plain + "suites: t\n":                    {location: "(not in the form of apt's sources)"},
@@ -50,12 +54,20 @@ func TestRead(t *testing.T) {
 func TestFile(t *testing.T) {
 	seen := map[string]string{}
 	for id, want := range map[string]string{
-		"docker": "docker", "My_Repo-1.0": "My_Repo-1.0", "docker ce": "docker_ce-", "docker_ce": "docker_ce", ".hidden": "hidden-",
-		"../x": "_x-", "é": "_-", "...": "-", strings.Repeat("x", 255): strings.Repeat("x", 200) + "-",
+		"docker":                 "docker",
+		"My_Repo-1.0":            "My_Repo-1.0",
+		"docker ce":              "docker_ce-",
+		"docker_ce":              "docker_ce",
+		".hidden":                "hidden-",
+		"../x":                   "_x-",
+		"é":                      "_-",
+		"...":                    "-",
+		strings.Repeat("x", 255): strings.Repeat("x", 200) + "-",
 	} {
 		name := file(id)
 		base := strings.TrimSuffix(strings.TrimPrefix(name, "/etc/apt/sources.list.d/"), ".sources")
-		if plain := !strings.HasSuffix(want, "-"); (plain && base != want) || (!plain && (!strings.HasPrefix(base, want) || len(base) != len(want)+8)) {
+		if plain := !strings.HasSuffix(want, "-"); (plain && base != want) ||
+			(!plain && (!strings.HasPrefix(base, want) || len(base) != len(want)+8)) {
 			t.Errorf("file(%q) = %s, want %s", id, name, want)
 		}
 		if other, ok := seen[name]; ok {
@@ -93,7 +105,8 @@ func FuzzWant(f *testing.F) {
 			return
 		}
 		name := file(id)
-		if base := strings.TrimPrefix(name, directory+"/"); strings.ContainsAny(base, "/ \n") || base[0] == '.' || len(base) > 255 {
+		if base := strings.TrimPrefix(name, directory+"/"); strings.ContainsAny(base, "/ \n") ||
+			base[0] == '.' || len(base) > 255 {
 			t.Errorf("%q is kept in %q", id, name)
 		}
 		if lines := strings.Count(string(render(source)), "\n"); lines > 9 {

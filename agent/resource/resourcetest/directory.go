@@ -12,7 +12,8 @@ import (
 	"github.com/muster-hq/muster/agent/sys"
 )
 
-// Directory tests one resource of a collection that needs only a temporary directory. In ids and attributes, $D stands for its path.
+// Directory tests one resource of a collection that needs only a temporary directory. In ids and attributes, $D stands
+// for its path.
 type Directory struct {
 	T          *testing.T
 	Path       string
@@ -94,7 +95,8 @@ func (d *Directory) Observes(want, observed string) {
 	}
 }
 
-// Install records the resource and applies attributes. The function that it returns releases the resource, and checks the effect.
+// Install records the resource and applies attributes. The function that it returns releases the resource, and checks
+// the effect.
 func (d *Directory) Install(want string) (uninstall func(resource.Effect)) {
 	d.T.Helper()
 	restorer := d.Collection.(resource.Restorer)
@@ -103,7 +105,8 @@ func (d *Directory) Install(want string) (uninstall func(resource.Effect)) {
 	d.Apply(want)
 	return func(effect resource.Effect) {
 		d.T.Helper()
-		p, err := restorer.Restore(d.T.Context(), d.ID, resource.Release{History: resource.History{Original: found, Added: !found.Exists}})
+		p, err := restorer.Restore(d.T.Context(), d.ID,
+			resource.Release{History: resource.History{Original: found, Added: !found.Exists}})
 		d.Must(err)
 		if p.Do != nil {
 			d.Must(p.Do(d.T.Context()))

@@ -54,8 +54,8 @@ func (s suite) faults(t *testing.T) {
 	t.Logf("%d system calls were made to fail", failed)
 }
 
-// sample returns the calls that are to fail. Those of a slow case are the last ones with an effect. With MUSTER_ALL_FAULTS, it leaves out
-// only repetitions of the others, such as opening the root directory again.
+// sample returns the calls that are to fail. Those of a slow case are the last ones with an effect. With
+// MUSTER_ALL_FAULTS, it leaves out only repetitions of the others, such as opening the root directory again.
 func (s suite) sample(calls []call) []call {
 	hasEffect := func(c call) bool {
 		return slices.Contains([]string{"clone", "clone3", "connect", "renameat", "renameat2", "fsync"}, c.name)
@@ -70,7 +70,8 @@ func (s suite) sample(calls []call) []call {
 	return calls[max(0, len(calls)-slowSample):]
 }
 
-// checkFaults tests that a Check with a failure returns an error or the right response. It returns the number of failures.
+// checkFaults tests that a Check with a failure returns an error or the right response. It returns the number of
+// failures.
 func (s suite) checkFaults(t *testing.T, want string) (failed int) {
 	t.Helper()
 	var d resource.Diff
@@ -93,8 +94,9 @@ func (s suite) checkFaults(t *testing.T, want string) (failed int) {
 	return failed
 }
 
-// applyFaults goes to a stage while the next of its calls fails. That Apply must claim no false success, and the next one must complete
-// it. A slow case tries further calls for as long as the failures change nothing. It returns the number of failures.
+// applyFaults goes to a stage while the next of its calls fails. That Apply must claim no false success, and the next
+// one must complete it. A slow case tries further calls for as long as the failures change nothing. It returns the
+// number of failures.
 func (s suite) applyFaults(t *testing.T, st *stage) (failed int) {
 	t.Helper()
 	if len(st.calls) == 0 {

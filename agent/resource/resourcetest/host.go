@@ -43,7 +43,8 @@ func (h Host) Install(t *testing.T, kind, name, want string) Installed {
 	t.Helper()
 	r := h.describe(t, kind, name, want)
 	var err error
-	if r.release.Original, err = r.col.(resource.Restorer).Record(t.Context(), r.id, r.want, r.release.Copies); err != nil {
+	r.release.Original, err = r.col.(resource.Restorer).Record(t.Context(), r.id, r.want, r.release.Copies)
+	if err != nil {
 		t.Fatalf("Record(%s): %v", want, err)
 	}
 	r.apply(t)

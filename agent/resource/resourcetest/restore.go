@@ -14,7 +14,8 @@ import (
 	"github.com/muster-hq/muster/agent/resource"
 )
 
-// restore tests that a resource is put back into the state found after Want was applied. It ends with the resource as in Want.
+// restore tests that a resource is put back into the state found after Want was applied. It ends with the resource as
+// in Want.
 func (s suite) restore(t *testing.T, found string) {
 	restorer, ok := s.col.(resource.Restorer)
 	if !ok {
@@ -30,7 +31,11 @@ func (s suite) restore(t *testing.T, found string) {
 	if err := json.Unmarshal([]byte(s.c.Want), &stated); err != nil {
 		t.Fatal(err)
 	}
-	release.History = resource.History{Original: original, Added: !original.Exists, Stated: slices.Sorted(maps.Keys(stated))}
+	release.History = resource.History{
+		Original: original,
+		Added:    !original.Exists,
+		Stated:   slices.Sorted(maps.Keys(stated)),
+	}
 	s.mustApply(t, s.c.Want)
 	for _, release.Stop = range []bool{s.col.Name() == "services", false} { // an interrupted release is planned again
 		before := s.c.Snapshot(t)

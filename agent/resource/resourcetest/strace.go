@@ -17,8 +17,8 @@ import (
 	"golang.org/x/sys/unix"
 )
 
-// tracedCalls are the system calls that can be made to fail: those on names, descriptors and sockets, and the start of a program. The Go
-// runtime does not survive failures of the others (memory, signals, waiting).
+// tracedCalls are the system calls that can be made to fail: those on names, descriptors and sockets, and the start of
+// a program. The Go runtime does not survive failures of the others (memory, signals, waiting).
 const tracedCalls = "%file,%desc,%network,clone,?clone3,sethostname,uname"
 
 // call identifies a system call of a function that is run again.
@@ -39,7 +39,8 @@ func parseCalls(trace string) []call {
 	for _, m := range regexp.MustCompile(`(?m)^(\w+)\((?:\d+<(/[^>]*)>)?.*$`).FindAllStringSubmatch(trace, -1) {
 		c := call{name: m[1]}
 		switch {
-		case strings.HasPrefix(c.name, "epoll"), strings.HasPrefix(c.name, "pidfd"), slices.Contains([]string{"mmap", "fcntl", "eventfd2"}, c.name):
+		case strings.HasPrefix(c.name, "epoll"), strings.HasPrefix(c.name, "pidfd"),
+			slices.Contains([]string{"mmap", "fcntl", "eventfd2"}, c.name):
 			continue // of the runtime
 		case c.name == "close":
 			continue // strace skips a call that it fails, but Linux always closes
@@ -65,7 +66,8 @@ func parseCalls(trace string) []call {
 	return calls
 }
 
-// failDuring runs do while one of its system calls fails with EIO. It returns that call as strace prints it, or "" if do did not make it.
+// failDuring runs do while one of its system calls fails with EIO. It returns that call as strace prints it, or "" if
+// do did not make it.
 func failDuring(t *testing.T, c call, do func()) string {
 	t.Helper()
 	args := []string{"--trace=" + c.name, fmt.Sprintf("--inject=%s:error=EIO:when=%d", c.name, c.nth)}
@@ -86,7 +88,8 @@ func listCalls(t *testing.T, do func()) []call {
 	return parseCalls(strace(t, do, "--trace="+tracedCalls))
 }
 
-// strace runs do on a thread to which strace is attached, and returns the trace. Other threads and child processes are not traced.
+// strace runs do on a thread to which strace is attached, and returns the trace. Other threads and child processes are
+// not traced.
 func strace(t *testing.T, do func(), args ...string) string {
 	t.Helper()
 	thread := make(chan int)
@@ -102,8 +105,10 @@ func strace(t *testing.T, do func(), args ...string) string {
 			close(done)
 		}
 	}()
-	_ = unix.Prctl(unix.PR_SET_PTRACER, uintptr(os.Getpid()), 0, 0, 0) // fails without Yama, which then needs no permission
-	cmd := exec.Command("strace", append(args, "--decode-fds=path", "--signal=none", "--attach="+strconv.Itoa(<-thread))...)
+	// fails without Yama, which then needs no permission
+	_ = unix.Prctl(unix.PR_SET_PTRACER, uintptr(os.Getpid()), 0, 0, 0)
+	cmd := exec.Command("strace",
+		append(args, "--decode-fds=path", "--signal=none", "--attach="+strconv.Itoa(<-thread))...)
 	pipe, err := cmd.StderrPipe()
 	if err != nil {
 		t.Fatal(err)

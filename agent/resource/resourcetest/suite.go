@@ -24,19 +24,22 @@ type Case struct {
 	BadIDs map[string]string
 	// Snapshot returns everything that Check must not change, in any form.
 	Snapshot func(t *testing.T) string
-	// Stable is like Snapshot, without what differs each time that a state is reached, such as times and process ids. If it is nil,
-	// Snapshot is used.
+	// Stable is like Snapshot, without what differs each time that a state is reached, such as times and process ids. If
+	// it is nil, Snapshot is used.
 	Stable func(t *testing.T) string
-	// KeepsChanges says that a resource which existed before is not changed back when it is released, like the version of a package.
+	// KeepsChanges says that a resource which existed before is not changed back when it is released, like the version of
+	// a package.
 	KeepsChanges bool
-	// Disturb makes the resource differ from Want as a person would, for the test of Watch. If it is nil, Other or Absent is applied.
+	// Disturb makes the resource differ from Want as a person would, for the test of Watch. If it is nil, Other or Absent
+	// is applied.
 	Disturb func(t *testing.T)
-	// Slow says that a call takes more than about 50 ms. Only a sample of its system calls then fails, unless MUSTER_ALL_FAULTS is set.
+	// Slow says that a call takes more than about 50 ms. Only a sample of its system calls then fails, unless
+	// MUSTER_ALL_FAULTS is set.
 	Slow bool
 }
 
-// Run tests that a collection fulfils the contracts of resource.Collection, Watcher and Restorer. System calls are made to fail
-// with strace, on the goroutine that calls the collection.
+// Run tests that a collection fulfils the contracts of resource.Collection, Watcher and Restorer. System calls are made
+// to fail with strace, on the goroutine that calls the collection.
 func Run(t *testing.T, col resource.Collection, c Case) { newSuite(col, c).run(t, true) }
 
 // RunWithoutFaults runs the parts of Run that need no strace.
@@ -206,7 +209,8 @@ func (s suite) absent(t *testing.T) {
 			t.Errorf("Check(%s) = %v, %v, want nothing", s.c.Absent, d, err)
 		}
 	}
-	if state, err := s.col.Read(t.Context(), s.c.ID); err != nil || (state["present"] != false && state["installed"] != false) {
+	if state, err := s.col.Read(t.Context(), s.c.ID); err != nil ||
+		(state["present"] != false && state["installed"] != false) {
 		t.Errorf("Read of an absent resource = %v, %v", state, err)
 	}
 }

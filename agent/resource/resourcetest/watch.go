@@ -11,8 +11,8 @@ import (
 	"github.com/muster-hq/muster/agent/resource"
 )
 
-// watch tests that a change causes an event, and that a check causes none: the agent would check for ever. It begins and ends with the
-// resource as in Want.
+// watch tests that a change causes an event, and that a check causes none: the agent would check for ever. It begins
+// and ends with the resource as in Want.
 func (s suite) watch(t *testing.T) {
 	watcher, ok := s.col.(resource.Watcher)
 	if !ok {

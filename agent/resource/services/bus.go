@@ -60,7 +60,8 @@ func (b *bus) property(ctx context.Context, name string, into any) error {
 // bootsOrShutsDown reports whether the whole machine is in a transitional state.
 func (b *bus) bootsOrShutsDown(ctx context.Context) bool {
 	var state string
-	return b.property(ctx, "SystemState", &state) == nil && (state == "initializing" || state == "starting" || state == "stopping")
+	return b.property(ctx, "SystemState", &state) == nil &&
+		(state == "initializing" || state == "starting" || state == "stopping")
 }
 
 func (b *bus) reload(ctx context.Context) error {
@@ -82,7 +83,8 @@ func (b *bus) job(ctx context.Context, method, name string) error {
 		// returns a meaningless error.
 		_ = b.call(ctx, "ResetFailedUnit", name).Err
 	}
-	// Without a reference, systemd may forget an inactive unit before its result is read. The reference ends with the connection.
+	// Without a reference, systemd may forget an inactive unit before its result is read. The reference ends with the
+	// connection.
 	_ = b.call(ctx, "RefUnit", name).Err
 	var job dbus.ObjectPath
 	started := time.Now()
@@ -103,7 +105,8 @@ func (b *bus) job(ctx context.Context, method, name string) error {
 		_ = b.call(ctx, "ResetFailedUnit", name).Err
 		return nil
 	case method == "StartUnit" && result == "done" && u.skipped && !u.oneshot:
-		return fmt.Errorf("systemd did not start %s, because a condition of its unit file is not met; systemctl cat %[1]s on the machine shows the conditions", name)
+		return fmt.Errorf("systemd did not start %s, because a condition of its unit file is not met; "+
+			"systemctl cat %[1]s on the machine shows the conditions", name)
 	case (result == "done" || result == "skipped" || result == "") && u.active != "failed":
 		return nil
 	}
@@ -195,7 +198,8 @@ func (b *bus) watchUnit(ctx context.Context, u unit) error {
 
 func (b *bus) watchFiles(ctx context.Context) error {
 	for _, signal := range []string{"UnitFilesChanged", "Reloading"} {
-		if err := b.subscribe(ctx, dbus.WithMatchObjectPath(managerPath), dbus.WithMatchInterface(manager), dbus.WithMatchMember(signal)); err != nil {
+		if err := b.subscribe(ctx, dbus.WithMatchObjectPath(managerPath), dbus.WithMatchInterface(manager),
+			dbus.WithMatchMember(signal)); err != nil {
 			return err
 		}
 	}

@@ -19,14 +19,16 @@ const (
 	maxUnitFile = 1 << 20
 )
 
-// findAlias returns the only unit whose file has a name in Alias=, or "". systemd knows an alias only while its unit is enabled.
+// findAlias returns the only unit whose file has a name in Alias=, or "". systemd knows an alias only while its unit is
+// enabled.
 func (s systemd) findAlias(ctx context.Context, b *bus, name string) string {
 	var dirs []string
 	if err := b.property(ctx, "UnitPath", &dirs); err != nil || len(dirs) == 0 {
 		return ""
 	}
 	pattern := `^\s*Alias\s*=(.*\s)?` + regexp.QuoteMeta(name) + `(\s|$)`
-	r, err := s.sys.Run(ctx, sys.Command{Argv: append([]string{"grep", "-rlsE", "--include=*" + path.Ext(name), "--", pattern}, dirs...)})
+	r, err := s.sys.Run(ctx,
+		sys.Command{Argv: append([]string{"grep", "-rlsE", "--include=*" + path.Ext(name), "--", pattern}, dirs...)})
 	var units []string
 	for file := range strings.FieldsSeq(r.Stdout) {
 		units = append(units, path.Base(file))
@@ -38,8 +40,8 @@ func (s systemd) findAlias(ctx context.Context, b *bus, name string) string {
 	return units[0]
 }
 
-// readInstall returns the section [Install] of a unit, which systemd does not publish, and the path of its file without links. Both are
-// empty if the file cannot be read.
+// readInstall returns the section [Install] of a unit, which systemd does not publish, and the path of its file without
+// links. Both are empty if the file cannot be read.
 func (s systemd) readInstall(u unit) (install map[string][]string, file string) {
 	f, file, err := s.sys.OpenContent(u.fragment)
 	if err != nil {
@@ -113,8 +115,8 @@ func (s systemd) setEnabled(ctx context.Context, b *bus, name string, u unit, on
 	return b.reload(ctx)
 }
 
-// disable disables a unit. systemd deletes all links to its file, so those without which it could not be enabled again are put back: the
-// link of a linked unit, and an alias that was made by hand.
+// disable disables a unit. systemd deletes all links to its file, so those without which it could not be enabled again
+// are put back: the link of a linked unit, and an alias that was made by hand.
 func (s systemd) disable(ctx context.Context, b *bus, name string, u unit) error {
 	install, file := s.readInstall(u)
 	var changes []struct{ Type, Link, Target string }
@@ -123,7 +125,8 @@ func (s systemd) disable(ctx context.Context, b *bus, name string, u unit) error
 	}
 	for _, change := range changes {
 		link := strings.TrimPrefix(change.Link, configDir+"/")
-		if change.Type == "unlink" && file != "" && (link == u.id || (link == name && !slices.Contains(install["Alias"], name))) {
+		if change.Type == "unlink" && file != "" &&
+			(link == u.id || (link == name && !slices.Contains(install["Alias"], name))) {
 			if err := run(ctx, s.sys, "ln", "-sT", "--", file, change.Link); err != nil {
 				return err
 			}

@@ -11,13 +11,17 @@ import (
 
 const journalTimeout = 5 * time.Second
 
-// lastLines returns what a unit has logged since a time, as the end of an error. Lines are not shortened: the orchestrator can mask only
-// whole secrets.
+// lastLines returns what a unit has logged since a time, as the end of an error. Lines are not shortened: the
+// orchestrator can mask only whole secrets.
 func (b *bus) lastLines(ctx context.Context, unit string, since time.Time) string {
 	ctx, cancel := context.WithTimeout(ctx, journalTimeout)
 	defer cancel()
-	_, _ = b.machine.Run(ctx, sys.Command{Argv: []string{"journalctl", "--sync"}}) // without it, the last lines may be missing
-	argv := []string{"journalctl", "--quiet", "--no-pager", "--output=cat", "--lines=12", "--unit=" + unit, fmt.Sprintf("--since=@%d", since.Unix())}
+	// Without it, the last lines may be missing.
+	_, _ = b.machine.Run(ctx, sys.Command{Argv: []string{"journalctl", "--sync"}})
+	argv := []string{
+		"journalctl", "--quiet", "--no-pager", "--output=cat", "--lines=12", "--unit=" + unit,
+		fmt.Sprintf("--since=@%d", since.Unix()),
+	}
 	r, err := b.machine.Run(ctx, sys.Command{Argv: argv})
 	if text := strings.TrimSpace(r.Stdout); err == nil && text != "" {
 		return "; the end of its journal:\n" + text

@@ -79,8 +79,9 @@ func startedMark(s script) string { return openRCDir + "/started/" + s.name }
 // option returns the file in which OpenRC keeps a value of a started service.
 func option(s script, name string) string { return path.Join(openRCDir, "options", s.name, name) }
 
-// recordedPIDFiles returns the pid file with which the service was started. If its script has a start function of its own, OpenRC
-// records none, and those count that the script names and that exist. Of several, some may belong to other daemons.
+// recordedPIDFiles returns the pid file with which the service was started. If its script has a start function of its
+// own, OpenRC records none, and those count that the script names and that exist. Of several, some may belong to other
+// daemons.
 func (o openRC) recordedPIDFiles(s script) (files []string, err error) {
 	name, _, err := readFile(o.sys, option(s, "pidfile"))
 	if err != nil {

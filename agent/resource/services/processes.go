@@ -69,7 +69,8 @@ func livePIDs(m System, files ...string) (pids []int, err error) {
 // maxDaemons bounds the processes that are found by name, since any user can start such processes.
 const maxDaemons = 16
 
-// findDaemons returns the processes in pid files. For a script that names no pid file, it also searches daemons by name.
+// findDaemons returns the processes in pid files. For a script that names no pid file, it also searches daemons by
+// name.
 func (s script) findDaemons(m System, pidFiles []string) ([]int, error) {
 	pids, err := livePIDs(m, pidFiles...)
 	if err != nil || len(pids) > 0 || len(s.pidFiles) > 0 || !s.present {
@@ -101,7 +102,8 @@ func findTransition(id string) (t transition, err error) {
 		status, err := readProc(pid, "status")
 		if strings.Contains(status, "\nUid:\t0\t") {
 			t.runlevel = t.runlevel || found.runlevel
-			t.script = t.script || (found.script && !isOrphan(status)) // a subshell in the background keeps the script's arguments
+			// A subshell in the background keeps the script's arguments.
+			t.script = t.script || (found.script && !isOrphan(status))
 		}
 		return err
 	})
@@ -112,7 +114,8 @@ func findTransition(id string) (t transition, err error) {
 func parseTransition(name, cmdline string) (t transition) {
 	argv := strings.Split(strings.TrimSuffix(cmdline, "\x00"), "\x00")
 	last := argv[len(argv)-1]
-	changes := slices.Contains([]string{"start", "stop", "restart", "try-restart", "condrestart", "reload", "force-reload"}, last)
+	changes := slices.Contains([]string{"start", "stop", "restart", "try-restart",
+		"condrestart", "reload", "force-reload"}, last)
 	t.runlevel = path.Base(argv[0]) == "openrc"
 	for _, arg := range argv[:min(len(argv)-1, 3)] {
 		base := path.Base(arg)

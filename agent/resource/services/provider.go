@@ -69,7 +69,8 @@ func (c *Collection) detect() (provider, resource.Provider, error) {
 		}
 		choice.Reason += "; neither update-rc.d nor chkconfig is installed"
 	}
-	return nil, choice, fmt.Errorf("this machine has no supported service manager (systemd, OpenRC, System V): %s", choice.Reason)
+	return nil, choice, fmt.Errorf("this machine has no supported service manager (systemd, OpenRC, System V): %s",
+		choice.Reason)
 }
 
 // choose looks at what runs, not at what is installed: a machine may have the programs of several service managers.
@@ -78,9 +79,15 @@ func (c *Collection) choose() (resource.Provider, error) {
 		return resource.Provider{}, resource.ErrUnavailable
 	}
 	if c.options.Provider != "" {
-		return resource.Provider{Name: c.options.Provider, Reason: "the setting service-manager names " + c.options.Provider}, nil
+		return resource.Provider{
+			Name:   c.options.Provider,
+			Reason: "the setting service-manager names " + c.options.Provider,
+		}, nil
 	}
-	for _, m := range []struct{ name, title, sign string }{{"systemd", "systemd", "/run/systemd/system"}, {"openrc", "OpenRC", softLevel}} {
+	for _, m := range []struct{ name, title, sign string }{
+		{"systemd", "systemd", "/run/systemd/system"},
+		{"openrc", "OpenRC", softLevel},
+	} {
 		if found, err := exists(c.sys, m.sign); found || err != nil {
 			return resource.Provider{Name: m.name, Reason: m.title + " booted this machine: " + m.sign + " exists"}, err
 		}

@@ -25,7 +25,9 @@ func (c *Collection) Canonical(ctx context.Context, id string) string {
 }
 
 // Record implements resource.Restorer.
-func (c *Collection) Record(ctx context.Context, id string, _ json.RawMessage, _ resource.Copies) (resource.Original, error) {
+func (c *Collection) Record(
+	ctx context.Context, id string, _ json.RawMessage, _ resource.Copies,
+) (resource.Original, error) {
 	s, err := c.status(ctx, id)
 	if err != nil || !s.present {
 		return resource.Original{}, err
@@ -42,8 +44,9 @@ func (c *Collection) packageOf(ctx context.Context, name string) string {
 	return pkgmgr.Owner(ctx, c.sys, name, "/usr"+name)
 }
 
-// Restore implements resource.Restorer. A unit is stopped and disabled while its files are there, and enabled and started when they are
-// restored. One that came with a package goes with it; if the package stays, the unit is left as the package set it up.
+// Restore implements resource.Restorer. A unit is stopped and disabled while its files are there, and enabled and
+// started when they are restored. One that came with a package goes with it; if the package stays, the unit is left as
+// the package set it up.
 func (c *Collection) Restore(ctx context.Context, id string, r resource.Release) (resource.Plan, error) {
 	s, err := c.status(ctx, id)
 	if err != nil || !s.present {
@@ -55,14 +58,20 @@ func (c *Collection) Restore(ctx context.Context, id string, r resource.Release)
 	}
 	is := s.switches
 	to := old.switches
-	withPackage := r.Change.Effect(ctx, "packages", r.Package).Gone() || r.Change.Effect(ctx, "packages", old.Package).Gone()
+	withPackage := r.Change.Effect(ctx, "packages", r.Package).Gone() ||
+		r.Change.Effect(ctx, "packages", old.Package).Gone()
 	ends := r.Purge || (r.Added && r.Package == "" && (r.Exists || r.States("running"))) || withPackage
 	switch {
 	case ends && !r.Stop:
-		return resource.Plan{Effect: resource.Stopped, Detail: "it does not start at boot", Do: func(ctx context.Context) error {
-			return c.disableRemains(ctx, id)
-		}}, nil
-	case ends: // Debian remembers that the unit of a removed package was disabled, and would not start it when the package returns
+		return resource.Plan{
+			Effect: resource.Stopped,
+			Detail: "it does not start at boot",
+			Do: func(ctx context.Context) error {
+				return c.disableRemains(ctx, id)
+			},
+		}, nil
+	case ends:
+		// Debian remembers that the unit of a removed package was disabled, and would not start it when the package returns
 		to = switches{Enabled: to.Enabled && withPackage && !r.Purge}
 	case !r.States("running"): // it was left alone, but may have failed because of the application's files
 		to = switches{Running: is.Running || (to.Running && s.failed), Enabled: is.Enabled}
@@ -113,8 +122,9 @@ func switchTo(is, to switches) (resource.State, string) {
 	return want, strings.Join(words, ", ")
 }
 
-// disableRemains makes systemd forget a unit whose file was removed. It disables one that is still there, because its file belongs to a
-// dependency of the removed package. The init script of a removed package does nothing, and is left alone.
+// disableRemains makes systemd forget a unit whose file was removed. It disables one that is still there, because its
+// file belongs to a dependency of the removed package. The init script of a removed package does nothing, and is left
+// alone.
 func (c *Collection) disableRemains(ctx context.Context, id string) error {
 	if _, err := c.Apply(ctx, id, nil); err != nil { // reads changed unit files
 		return err

@@ -54,7 +54,9 @@ func (s script) running() (meaning, time.Duration) {
 
 func (s script) checkUsable() error {
 	if !s.present {
-		return fmt.Errorf("%s does not exist on this machine or is not executable; install the package that contains it, or check the name", s.path())
+		return fmt.Errorf(
+			"%s does not exist on this machine or is not executable; install the package that contains it, or check the name",
+			s.path())
 	}
 	return nil
 }
@@ -64,7 +66,8 @@ func (s script) likelyPIDFiles() []string {
 	return append(slices.Clone(s.pidFiles), "/run/"+s.name+".pid", "/run/"+s.name+"/"+s.name+".pid")
 }
 
-// loadScript reads the script of a service. Debian keeps the script of a removed package, without the permission to execute it.
+// loadScript reads the script of a service. Debian keeps the script of a removed package, without the permission to
+// execute it.
 func loadScript(m System, id string) (script, error) {
 	s := script{name: strings.TrimSuffix(id, ".service"), state: stateStopped}
 	text, info, err := readFile(m, s.path())
@@ -76,15 +79,16 @@ func loadScript(m System, id string) (script, error) {
 var (
 	assignment  = regexp.MustCompile(`^\s*(\w+)=["']?([\w/.${}@-]+)["']?\s*$`)
 	startBranch = regexp.MustCompile(`\bstart["']?\s*[|)]`)
-	// mayHaveStatus matches a branch or a function of that name, and a call of another program with the script's arguments.
+	// mayHaveStatus matches a branch or a function of that name, and a call of another program with the script's
+	// arguments.
 	mayHaveStatus = regexp.MustCompile(`\bstatus["']?\s*[|()]|\$\{?[@*]`)
 	// saysStopped matches a response of one line, such as "web is not running".
 	saysStopped = regexp.MustCompile(`(?i)^([\w.-]+:? )?(is )?(not running|stopped)[.!]*$`)
 	pidFileName = regexp.MustCompile(`(?:^|[\s"'=-])(/[\w/.@-]+\.pid)\b`)
 )
 
-// parse finds the pid files and the daemon in the text of a script, with the variables that have plain values. The result only says
-// where to look: the script's status action decides whether the service runs.
+// parse finds the pid files and the daemon in the text of a script, with the variables that have plain values. The
+// result only says where to look: the script's status action decides whether the service runs.
 func (s *script) parse(text string) {
 	first, _, _ := strings.Cut(text, "\n")
 	s.native = strings.HasSuffix(first, "openrc-run") || strings.HasSuffix(first, "runscript")
@@ -101,7 +105,8 @@ func (s *script) parse(text string) {
 		if m := assignment.FindStringSubmatch(line); m != nil && len(m[2]) < 256 {
 			variables[m[1]] = m[2]
 		}
-		if m := pidFileName.FindStringSubmatch(line); m != nil && sys.CheckPath(m[1]) == nil && !slices.Contains(s.pidFiles, m[1]) {
+		if m := pidFileName.FindStringSubmatch(line); m != nil && sys.CheckPath(m[1]) == nil &&
+			!slices.Contains(s.pidFiles, m[1]) {
 			s.pidFiles = append(s.pidFiles, m[1])
 		}
 	}
@@ -114,13 +119,19 @@ func (s *script) parse(text string) {
 
 // call runs an action of the script.
 func (s script) call(ctx context.Context, m System, verb string) (sys.Result, error) {
-	return m.Run(ctx, sys.Command{Argv: []string{s.path(), verb}, Env: []string{"EINFO_COLOR=no"}, Limit: maxOutput, StartsDaemons: true})
+	return m.Run(ctx, sys.Command{
+		Argv:          []string{s.path(), verb},
+		Env:           []string{"EINFO_COLOR=no"},
+		Limit:         maxOutput,
+		StartsDaemons: true,
+	})
 }
 
 // lacksAction reports whether a script answered that it does not know an action.
 func lacksAction(r sys.Result) bool {
 	output := "\n" + strings.ToLower(r.Stdout+"\n"+r.Stderr)
-	return strings.Contains(output, "\nusage:") || strings.Contains(output, "start|stop") || strings.Contains(output, "unknown function")
+	return strings.Contains(output, "\nusage:") || strings.Contains(output, "start|stop") ||
+		strings.Contains(output, "unknown function")
 }
 
 // lsbState returns the state of a script with the exit codes of the Linux Standard Base.

@@ -46,7 +46,8 @@ func (p scripts) inspect(ctx context.Context, id string) (script, error) {
 	return s, err
 }
 
-// inspectIdle is inspect after other calls of the script have ended. System V has no lock against two starts at the same time.
+// inspectIdle is inspect after other calls of the script have ended. System V has no lock against two starts at the
+// same time.
 func (p scripts) inspectIdle(ctx context.Context, id string) (script, error) {
 	_, err := poll(ctx, settleJob, func() (bool, error) {
 		t, err := findTransition(id)
@@ -75,8 +76,11 @@ func poll(ctx context.Context, limit time.Duration, test func() (bool, error)) (
 func (p scripts) read(ctx context.Context, id string) (status, error) {
 	s, err := p.inspectIdle(ctx, id)
 	return status{
-		switches: switches{Running: !s.stopped() && (s.state != stateUnknown || s.atBoot), Enabled: s.atBoot},
-		name:     s.name, file: s.path(), present: s.present, failed: s.state == stateCrashed,
+		switches:             switches{Running: !s.stopped() && (s.state != stateUnknown || s.atBoot), Enabled: s.atBoot},
+		name:                 s.name,
+		file:                 s.path(),
+		present:              s.present,
+		failed:               s.state == stateCrashed,
 		startsWithoutPackage: s.native && s.atBoot,
 		details:              resource.State{"state": s.state},
 	}, err
@@ -130,7 +134,8 @@ func (p scripts) setEnabled(ctx context.Context, s script, on bool) error {
 	if is, err := p.rc.enabled(s); err != nil || is == on {
 		return err
 	}
-	return fmt.Errorf("the link of %s in the default runlevel did not change; check the runlevels in the script's header", s.path())
+	return fmt.Errorf("the link of %s in the default runlevel did not change; check the runlevels in the script's header",
+		s.path())
 }
 
 func (p scripts) start(ctx context.Context, s script) error {

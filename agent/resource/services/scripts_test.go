@@ -68,7 +68,8 @@ func TestOpenRC(t *testing.T) {
 	t.Run("native", native.behavior)
 	t.Run("System V script", newService(t, c, "lsb", lsbScript).behavior)
 	t.Run("own start function", func(t *testing.T) {
-		s := newService(t, c, "own", "#!/sbin/openrc-run\nstart() { start-stop-daemon -S -b -m -p /run/worker.pid -x /usr/bin/NAMEd -- 1000; }\n")
+		s := newService(t, c, "own",
+			"#!/sbin/openrc-run\nstart() { start-stop-daemon -S -b -m -p /run/worker.pid -x /usr/bin/NAMEd -- 1000; }\n")
 		s.apply(t, wantOn)
 		s.killed(t)
 	})
@@ -82,7 +83,8 @@ func TestOpenRC(t *testing.T) {
 	})
 }
 
-// TestSystemV uses the chkconfig in MUSTER_TEST_CHKCONFIG instead of update-rc.d, if that is set. Debian has no package of it.
+// TestSystemV uses the chkconfig in MUSTER_TEST_CHKCONFIG instead of update-rc.d, if that is set. Debian has no package
+// of it.
 func TestSystemV(t *testing.T) {
 	if !guest.Inside() {
 		t.Parallel()
@@ -182,7 +184,8 @@ func (s service) apply(t *testing.T, want string) {
 
 func (s service) fails(t *testing.T, want, text string) {
 	t.Helper()
-	if _, err := s.c.Apply(t.Context(), s.name, json.RawMessage(want)); err == nil || !strings.Contains(err.Error(), text) {
+	if _, err := s.c.Apply(t.Context(), s.name, json.RawMessage(want)); err == nil ||
+		!strings.Contains(err.Error(), text) {
 		t.Errorf("Apply(%s) = %v, want an error with %q", want, err, text)
 	}
 }
@@ -205,8 +208,16 @@ func (s service) act(t *testing.T, verb string) {
 
 func (s service) suite(t *testing.T) {
 	resourcetest.Run(t, s.c, resourcetest.Case{
-		ID: s.name, Exists: true, Want: wantOn, Other: wantOff, Slow: true,
-		BadIDs: map[string]string{"..": "name of a service", "../../bin/sh": "name of a service", "--help": "name of a service"},
+		ID:     s.name,
+		Exists: true,
+		Want:   wantOn,
+		Other:  wantOff,
+		Slow:   true,
+		BadIDs: map[string]string{
+			"..":           "name of a service",
+			"../../bin/sh": "name of a service",
+			"--help":       "name of a service",
+		},
 		Snapshot: func(t *testing.T) string {
 			return shell(t, "ls /etc/rc?.d/ /etc/runlevels/*; /etc/init.d/"+s.name+" status >/dev/null 2>&1; echo $?")
 		},
@@ -253,7 +264,9 @@ func (s service) killed(t *testing.T) {
 	defer stop()
 	var seen atomic.Bool
 	wg.Go(func() { _ = s.c.Watch(ctx, []string{s.name}, func(string) { seen.Store(true) }) })
-	poll.Until(t, "a pidfd of the daemon", func() bool { return shell(t, `grep -lsx "Pid:.`+pid+`" /proc/$PPID/fdinfo/* || :`) != "" })
+	poll.Until(t, "a pidfd of the daemon", func() bool {
+		return shell(t, `grep -lsx "Pid:.`+pid+`" /proc/$PPID/fdinfo/* || :`) != ""
+	})
 	shell(t, "kill -9 "+pid)
 	poll.Until(t, "an event", seen.Load)
 	poll.Until(t, "drift", func() bool {

@@ -42,7 +42,8 @@ type Options struct {
 	Bus string
 }
 
-// Collection implements resource.Collection, resource.Watcher, resource.Actor, resource.Lister, resource.Restorer and resource.Detector.
+// Collection implements resource.Collection, resource.Watcher, resource.Actor, resource.Lister, resource.Restorer and
+// resource.Detector.
 type Collection struct {
 	sys     System
 	options Options
@@ -101,8 +102,8 @@ func (c *Collection) status(ctx context.Context, id string) (status, error) {
 	return withProvider(c, id, func(p provider) (status, error) { return p.read(ctx, id) })
 }
 
-// Read returns running, enabled and the service manager's own states. A service that is starting counts as running, since it has to be
-// restarted when its files change.
+// Read returns running, enabled and the service manager's own states. A service that is starting counts as running,
+// since it has to be restarted when its files change.
 func (c *Collection) Read(ctx context.Context, id string) (resource.State, error) {
 	s, err := c.status(ctx, id)
 	if err != nil {
@@ -133,7 +134,8 @@ func (c *Collection) Check(ctx context.Context, id string, raw json.RawMessage) 
 	})
 }
 
-// Apply enables, then starts; or stops, then disables. It waits for the result. A service that fails meanwhile is an error.
+// Apply enables, then starts; or stops, then disables. It waits for the result. A service that fails meanwhile is an
+// error.
 func (c *Collection) Apply(ctx context.Context, id string, raw json.RawMessage) (resource.Diff, error) {
 	return withProvider(c, id, func(p provider) (resource.Diff, error) {
 		var w Want
@@ -157,7 +159,8 @@ func parseAction(a resource.Action) (action, error) {
 	case Reload, TryReload:
 		return action{reload: true, onlyRunning: a.Verb == TryReload}, nil
 	}
-	return action{}, fmt.Errorf("the action %q is not known; a service knows %q, %q, %q and %q", a.Verb, TryRestart, TryReload, Restart, Reload)
+	return action{}, fmt.Errorf("the action %q is not known; a service knows %q, %q, %q and %q",
+		a.Verb, TryRestart, TryReload, Restart, Reload)
 }
 
 // Act restarts or reloads the service and waits for the result.

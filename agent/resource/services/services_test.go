@@ -40,19 +40,27 @@ func TestMissingBusIsAnError(t *testing.T) {
 		t.Fatal(err)
 	}
 	c := services.New(m, services.Options{Provider: "systemd", Bus: "unix:path=" + t.TempDir() + "/none"})
-	if _, err := c.Check(t.Context(), "x", nil); err == nil || !strings.Contains(err.Error(), "systemd cannot be reached") {
+	if _, err := c.Check(t.Context(), "x", nil); err == nil ||
+		!strings.Contains(err.Error(), "systemd cannot be reached") {
 		t.Errorf("Check = %v", err)
 	}
-	for id, text := range map[string]string{"": "name of a service", "-x": "name of a service", "a b": "name of a service", "../x": "name of a service",
-		strings.Repeat("x", 300): "name of a service"} {
+	for id, text := range map[string]string{
+		"":                       "name of a service",
+		"-x":                     "name of a service",
+		"a b":                    "name of a service",
+		"../x":                   "name of a service",
+		strings.Repeat("x", 300): "name of a service",
+	} {
 		if _, err := c.Check(t.Context(), id, nil); err == nil || !strings.Contains(err.Error(), text) {
 			t.Errorf("Check(%q) = %v", id, err)
 		}
 	}
-	if _, err := c.Act(t.Context(), "x", resource.Action{Verb: "stop"}); err == nil || !strings.Contains(err.Error(), `"restart" and "reload"`) {
+	if _, err := c.Act(t.Context(), "x", resource.Action{Verb: "stop"}); err == nil ||
+		!strings.Contains(err.Error(), `"restart" and "reload"`) {
 		t.Errorf("Act(stop) = %v", err)
 	}
-	if _, err := c.Act(t.Context(), "x", resource.Action{Verb: "restart", Args: json.RawMessage(`{"now":true}`)}); err == nil || !strings.Contains(err.Error(), `unknown attribute "now"`) {
+	if _, err := c.Act(t.Context(), "x", resource.Action{Verb: "restart", Args: json.RawMessage(`{"now":true}`)}); err ==
+		nil || !strings.Contains(err.Error(), `unknown attribute "now"`) {
 		t.Errorf("Act with arguments = %v", err)
 	}
 }

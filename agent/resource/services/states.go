@@ -81,7 +81,8 @@ func (u unit) isActive() bool {
 
 // crashLoop reports whether a service is probably between two crashes. Such a service is active most of the time.
 func (u unit) crashLoop() bool {
-	return u.isActive() && u.restarts >= crashLoopRestarts && time.Since(time.UnixMicro(int64(u.activeSince))).Abs() < stableAfter
+	return u.isActive() && u.restarts >= crashLoopRestarts &&
+		time.Since(time.UnixMicro(int64(u.activeSince))).Abs() < stableAfter
 }
 
 // observation is the state of a unit or an init script.
@@ -90,8 +91,8 @@ type observation interface {
 	running() (meaning, time.Duration)
 }
 
-// needed returns the steps that remove a difference. A service that fulfils both values of running is started when it is enabled, and
-// stopped when it is disabled.
+// needed returns the steps that remove a difference. A service that fulfils both values of running is started when it
+// is enabled, and stopped when it is disabled.
 func needed(w Want, d resource.Diff) (start, stop, enable, disable bool) {
 	enable = d.Expected["enabled"] == true
 	disable = d.Expected["enabled"] == false

@@ -10,7 +10,8 @@ import (
 	"github.com/muster-hq/muster/agent/resource"
 )
 
-// systemd is the provider for units. Each call has its own connection to the bus, so that one that hangs does not block others.
+// systemd is the provider for units. Each call has its own connection to the bus, so that one that hangs does not block
+// others.
 type systemd struct {
 	sys System
 	bus string
@@ -34,8 +35,11 @@ func (s systemd) read(ctx context.Context, id string) (status, error) {
 	defer b.close()
 	u, err := s.inspect(ctx, b, unitName(id))
 	return status{
-		switches: switches{Running: !u.stopped(), Enabled: u.enabled() == yes},
-		name:     u.id, file: cmp.Or(u.source, u.fragment), present: u.exists() || !u.stopped(), failed: u.active == "failed",
+		switches:             switches{Running: !u.stopped(), Enabled: u.enabled() == yes},
+		name:                 u.id,
+		file:                 cmp.Or(u.source, u.fragment),
+		present:              u.exists() || !u.stopped(),
+		failed:               u.active == "failed",
 		startsWithoutPackage: u.file == "enabled",
 		details:              resource.State{"state": u.active + "/" + u.sub, "unitFileState": u.file},
 	}, err
@@ -92,7 +96,8 @@ func (s systemd) apply(ctx context.Context, id string, w Want) (resource.Diff, e
 	return d, err
 }
 
-// stop stops a unit. If it is being disabled, the triggers that are disabled with it are stopped first, or they would start it again.
+// stop stops a unit. If it is being disabled, the triggers that are disabled with it are stopped first, or they would
+// start it again.
 func (s systemd) stop(ctx context.Context, b *bus, u unit, disabling bool) error {
 	if disabling {
 		for _, trigger := range s.ownTriggers(u) {

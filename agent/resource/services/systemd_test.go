@@ -84,7 +84,10 @@ func overAnotherBus(t *testing.T, g *guest.Guest) {
 	go func() {
 		ended <- c.Watch(t.Context(), []string{"systemd-journald"}, func(id string) { changes <- id })
 	}()
-	poll.Until(t, "an event for a restart", func() bool { g.MustRun(t, "systemctl", "restart", "systemd-journald"); return len(changes) > 0 })
+	poll.Until(t, "an event for a restart", func() bool {
+		g.MustRun(t, "systemctl", "restart", "systemd-journald")
+		return len(changes) > 0
+	})
 	g.MustRun(t, "systemctl", "stop", "dbus.socket", "dbus.service")
 	select {
 	case err := <-ended:
@@ -99,10 +102,16 @@ func overAnotherBus(t *testing.T, g *guest.Guest) {
 
 func suite(t *testing.T, c *services.Collection) {
 	resourcetest.Run(t, c, resourcetest.Case{
-		ID: "demo", Exists: true, Want: `{"running":true,"enabled":true}`, Other: `{"running":false,"enabled":false}`,
-		Invalid: map[string]string{`{"running":"yes"}`: `"running" cannot be a string`, `{"ensure":"present"}`: "unknown attribute"},
-		BadIDs:  map[string]string{"-demo": "name of a service", "a/b": "name of a service"},
-		Stable:  func(t *testing.T) string { return systemctl(t, "show", "-p", "ActiveState,UnitFileState", "demo") },
+		ID:     "demo",
+		Exists: true,
+		Want:   `{"running":true,"enabled":true}`,
+		Other:  `{"running":false,"enabled":false}`,
+		Invalid: map[string]string{
+			`{"running":"yes"}`:    `"running" cannot be a string`,
+			`{"ensure":"present"}`: "unknown attribute",
+		},
+		BadIDs: map[string]string{"-demo": "name of a service", "a/b": "name of a service"},
+		Stable: func(t *testing.T) string { return systemctl(t, "show", "-p", "ActiveState,UnitFileState", "demo") },
 		Snapshot: func(t *testing.T) string {
 			links, _ := filepath.Glob("/etc/systemd/system/*.wants/demo.service")
 			return systemctl(t, "show", "-p", "ActiveState,UnitFileState,MainPID", "demo") + strings.Join(links, " ")
@@ -111,7 +120,8 @@ func suite(t *testing.T, c *services.Collection) {
 	if a, e := systemctl(t, "is-active", "demo"), systemctl(t, "is-enabled", "demo"); a != "active" || e != "enabled" {
 		t.Errorf("systemctl says %s, %s", a, e)
 	}
-	if d, err := c.Apply(t.Context(), "demo.service", json.RawMessage(`{"running":false}`)); err != nil || len(d.Expected) != 1 {
+	if d, err := c.Apply(t.Context(), "demo.service", json.RawMessage(`{"running":false}`)); err != nil ||
+		len(d.Expected) != 1 {
 		t.Errorf("Apply = %v, %v", d, err)
 	}
 	a := systemctl(t, "is-active", "demo")
@@ -119,7 +129,10 @@ func suite(t *testing.T, c *services.Collection) {
 	if a != "inactive" || e != "enabled" {
 		t.Errorf("only running was stated; systemctl says %s, %s", a, e)
 	}
-	for want, state := range map[string]string{`{"running":true,"enabled":false}`: "active disabled", `{"running":false,"enabled":true}`: "inactive enabled"} {
+	for want, state := range map[string]string{
+		`{"running":true,"enabled":false}`: "active disabled",
+		`{"running":false,"enabled":true}`: "inactive enabled",
+	} {
 		_, err := c.Apply(t.Context(), "demo", json.RawMessage(want))
 		if got := systemctl(t, "is-active", "demo") + " " + systemctl(t, "is-enabled", "demo"); err != nil || got != state {
 			t.Errorf("Apply(%s) = %v; systemctl says %s", want, err, got)
@@ -173,7 +186,8 @@ func stoppedStays(t *testing.T, c *services.Collection) {
 			t.Errorf("%s of a running unit: the same process is %v", verb, same)
 		}
 	}
-	if _, err := c.Act(t.Context(), "no-such", resource.Action{Verb: services.TryRestart}); err == nil || !strings.Contains(err.Error(), "does not exist") {
+	if _, err := c.Act(t.Context(), "no-such", resource.Action{Verb: services.TryRestart}); err == nil ||
+		!strings.Contains(err.Error(), "does not exist") {
 		t.Errorf("Act on a missing unit = %v", err)
 	}
 }
@@ -195,7 +209,8 @@ func failures(t *testing.T, c *services.Collection) {
 		}
 		t.Log(err)
 	}
-	if _, err := c.Act(t.Context(), "broken", resource.Action{Verb: "restart"}); err == nil || !strings.Contains(err.Error(), "failed") {
+	if _, err := c.Act(t.Context(), "broken", resource.Action{Verb: "restart"}); err == nil ||
+		!strings.Contains(err.Error(), "failed") {
 		t.Errorf("Act = %v", err)
 	}
 	if done, err := c.Done(t.Context(), "broken", resource.Action{Verb: "restart"}, 1); err != nil || done {
@@ -204,9 +219,11 @@ func failures(t *testing.T, c *services.Collection) {
 	if s, err := c.Read(t.Context(), "no-such"); err != nil || s["present"] != false {
 		t.Errorf("Read(no-such) = %v, %v", s, err)
 	}
-	unitFile(t, "touchy.service", "[Unit]\nStartLimitBurst=2\nStartLimitIntervalSec=1000\n[Service]\nType=oneshot\nRemainAfterExit=yes\nExecStart=/usr/bin/test -e /run/calm\n")
+	unitFile(t, "touchy.service", "[Unit]\nStartLimitBurst=2\nStartLimitIntervalSec=1000\n[Service]\nType=oneshot\n"+
+		"RemainAfterExit=yes\nExecStart=/usr/bin/test -e /run/calm\n")
 	for range 4 {
-		if _, err := c.Apply(t.Context(), "touchy", json.RawMessage(`{"running":true}`)); err == nil || !strings.Contains(err.Error(), "exit status 1") {
+		if _, err := c.Apply(t.Context(), "touchy", json.RawMessage(`{"running":true}`)); err == nil ||
+			!strings.Contains(err.Error(), "exit status 1") {
 			t.Errorf("Apply = %v", err)
 		}
 	}
@@ -275,12 +292,23 @@ func watches(t *testing.T, c *services.Collection) {
 	ctx, cancel := context.WithCancel(t.Context())
 	var mu sync.Mutex
 	count := map[string]int{}
-	of := func(id string) int { mu.Lock(); defer mu.Unlock(); return count[id] }
+	of := func(id string) int {
+		mu.Lock()
+		defer mu.Unlock()
+		return count[id]
+	}
 	ended := make(chan error, 1)
 	go func() {
-		ended <- c.Watch(ctx, []string{"demo", "real", "not-yet"}, func(id string) { mu.Lock(); defer mu.Unlock(); count[id]++ })
+		ended <- c.Watch(ctx, []string{"demo", "real", "not-yet"}, func(id string) {
+			mu.Lock()
+			defer mu.Unlock()
+			count[id]++
+		})
 	}()
-	poll.Until(t, "an event for a stop", func() bool { systemctl(t, "restart", "demo"); return of("demo") > 0 })
+	poll.Until(t, "an event for a stop", func() bool {
+		systemctl(t, "restart", "demo")
+		return of("demo") > 0
+	})
 	before := of("demo")
 	other := of("real")
 	pid := strings.TrimPrefix(systemctl(t, "show", "-p", "MainPID", "demo"), "MainPID=")

@@ -76,8 +76,16 @@ func (b *bus) unit(ctx context.Context, name string) (unit, error) {
 }
 
 func (u *unit) read(p map[string]dbus.Variant) {
-	for key, to := range map[string]*string{"Id": &u.id, "LoadState": &u.load, "ActiveState": &u.active, "SubState": &u.sub,
-		"UnitFileState": &u.file, "Result": &u.result, "FragmentPath": &u.fragment, "SourcePath": &u.source} {
+	for key, to := range map[string]*string{
+		"Id":            &u.id,
+		"LoadState":     &u.load,
+		"ActiveState":   &u.active,
+		"SubState":      &u.sub,
+		"UnitFileState": &u.file,
+		"Result":        &u.result,
+		"FragmentPath":  &u.fragment,
+		"SourcePath":    &u.source,
+	} {
 		*to = value[string](p, key)
 	}
 	u.activeSince = value[uint64](p, "ActiveEnterTimestamp")
@@ -144,7 +152,8 @@ func (s systemd) inspectReloaded(ctx context.Context, b *bus, name string) (unit
 	return s.inspect(ctx, b, name)
 }
 
-// hasNewDropIn reports whether the unit has a drop-in that systemd has not read. systemd does not look for new directories of drop-ins.
+// hasNewDropIn reports whether the unit has a drop-in that systemd has not read. systemd does not look for new
+// directories of drop-ins.
 func (s systemd) hasNewDropIn(u unit) bool {
 	dir := "/etc/systemd/system/" + u.id + ".d"
 	names, _ := s.sys.ReadDir(dir) // most units have none
@@ -153,8 +162,8 @@ func (s systemd) hasNewDropIn(u unit) bool {
 	})
 }
 
-// ranDir has an empty file for each one-shot unit that the agent has run since the boot. systemd forgets an inactive unit to which no
-// other unit refers.
+// ranDir has an empty file for each one-shot unit that the agent has run since the boot. systemd forgets an inactive
+// unit to which no other unit refers.
 const ranDir = "/run/muster-oneshot"
 
 func (s systemd) recordRun(u unit) error {

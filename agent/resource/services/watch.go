@@ -58,7 +58,8 @@ func (p scripts) watch(ctx context.Context, ids []string, changed func(id string
 	return nil
 }
 
-// watchTargets returns when the services have other files or processes. With afterGap, events since the last call may be lost.
+// watchTargets returns when the services have other files or processes. With afterGap, events since the last call may
+// be lost.
 func (p scripts) watchTargets(ctx context.Context, ids []string, changed func(id string), afterGap bool) error {
 	var wg sync.WaitGroup
 	defer wg.Wait()

@@ -1,5 +1,5 @@
-// Package simulated has the collections of a simulated machine. Files and directories are real, below a root directory. All other
-// resources are only recorded, and no program is run.
+// Package simulated has the collections of a simulated machine. Files and directories are real, below a root directory.
+// All other resources are only recorded, and no program is run.
 package simulated
 
 import (
@@ -40,12 +40,15 @@ func CreateRoot(root string) error {
 	if err := os.MkdirAll(filepath.Dir(file), 0o755); err != nil {
 		return err
 	}
-	return atomicfile.Write(file, fmt.Appendf(nil, "ID=%s\nVERSION_ID=%s\nPRETTY_NAME=\"%[1]s %[2]s, simulated\"\n", OS, OSVersion))
+	return atomicfile.Write(file,
+		fmt.Appendf(nil, "ID=%s\nVERSION_ID=%s\nPRETTY_NAME=\"%[1]s %[2]s, simulated\"\n", OS, OSVersion))
 }
 
-// Open returns the collections of a machine whose files are below root, and whose records are in dir. contents returns the content of a
-// digest.
-func Open(root, dir string, contents func(digest string) ([]byte, error)) (all []resource.Collection, closeAll func(), err error) {
+// Open returns the collections of a machine whose files are below root, and whose records are in dir. contents returns
+// the content of a digest.
+func Open(
+	root, dir string, contents func(digest string) ([]byte, error),
+) (all []resource.Collection, closeAll func(), err error) {
 	m, err := sys.New(sys.Options{Root: root, Unprivileged: true, AnyAccount: true})
 	if err != nil {
 		return nil, nil, fmt.Errorf("inspect the machine: %w", err)
@@ -83,7 +86,8 @@ func Recorded(all []resource.Collection, name string) map[string]resource.State 
 // missingPrefix marks packages that cannot be installed, so that users can try out failures.
 const missingPrefix = "no-such-"
 
-// fakeCollection is a collection that only records the applied attributes in a file, and reports them as the actual state.
+// fakeCollection is a collection that only records the applied attributes in a file, and reports them as the actual
+// state.
 type fakeCollection struct {
 	name, file string
 
@@ -163,7 +167,8 @@ func (s *fakeCollection) Apply(_ context.Context, id string, want json.RawMessag
 		return d, err
 	}
 	if s.name == "packages" && !absent && strings.HasPrefix(id, missingPrefix) {
-		return resource.Diff{}, fmt.Errorf("there is no package %s: names that begin with %s cannot be installed on a simulated machine", id, missingPrefix)
+		return resource.Diff{}, fmt.Errorf(
+			"there is no package %s: names that begin with %s cannot be installed on a simulated machine", id, missingPrefix)
 	}
 	old, had := s.items[id]
 	if absent {
@@ -185,8 +190,11 @@ func (s *fakeCollection) Apply(_ context.Context, id string, want json.RawMessag
 	return d, nil
 }
 
-// compare returns the differences to the wanted attributes, and the item after applying them. absent means that it is deleted.
-func (s *fakeCollection) compare(id string, raw json.RawMessage) (d resource.Diff, next resource.State, absent bool, err error) {
+// compare returns the differences to the wanted attributes, and the item after applying them. absent means that it is
+// deleted.
+func (s *fakeCollection) compare(
+	id string, raw json.RawMessage,
+) (d resource.Diff, next resource.State, absent bool, err error) {
 	want := map[string]any{}
 	if len(raw) > 0 {
 		if err := json.Unmarshal(raw, &want); err != nil {
@@ -226,7 +234,9 @@ func (s *fakeCollection) compare(id string, raw json.RawMessage) (d resource.Dif
 }
 
 // Record implements resource.Restorer.
-func (s *fakeCollection) Record(_ context.Context, id string, _ json.RawMessage, _ resource.Copies) (resource.Original, error) {
+func (s *fakeCollection) Record(
+	_ context.Context, id string, _ json.RawMessage, _ resource.Copies,
+) (resource.Original, error) {
 	s.mu.Lock()
 	defer s.mu.Unlock()
 	_, exists := s.items[id]
@@ -241,7 +251,10 @@ func (s *fakeCollection) Restore(_ context.Context, id string, r resource.Releas
 	case r.Stop:
 		return resource.Plan{Effect: resource.Stopped, Do: resource.Applying(s, id, resource.State{"running": false})}, nil
 	}
-	return resource.Plan{Effect: resource.Removed, Do: resource.Applying(s, id, resource.State{"ensure": resource.Absent})}, nil
+	return resource.Plan{
+		Effect: resource.Removed,
+		Do:     resource.Applying(s, id, resource.State{"ensure": resource.Absent}),
+	}, nil
 }
 
 // Act implements resource.Actor for services and commands. An action does not change the recorded state.
@@ -275,7 +288,8 @@ func (p *fakePlugins) Member(name string) resource.Collection {
 	p.mu.Lock()
 	defer p.mu.Unlock()
 	if p.members[name] == nil {
-		s, err := openFake(collection.PluginPrefix+name, filepath.Join(p.dir, collection.PluginPrefix+url.PathEscape(name)+".json"))
+		s, err := openFake(collection.PluginPrefix+name,
+			filepath.Join(p.dir, collection.PluginPrefix+url.PathEscape(name)+".json"))
 		if err != nil || len(p.members) == maxPlugins {
 			return nil
 		}

@@ -39,11 +39,18 @@ func trustStores() []trustStore {
 		{"redhat", []string{"/etc/pki/ca-trust/source", "/usr/bin/update-ca-trust"},
 			"/etc/pki/ca-trust/source/anchors", "update-ca-trust extract", "/etc/pki/ca-trust/extracted/pem/tls-ca-bundle.pem"},
 		{"arch", []string{"/etc/ca-certificates/trust-source", "/usr/bin/update-ca-trust"},
-			"/etc/ca-certificates/trust-source/anchors", "update-ca-trust extract", "/etc/ca-certificates/extracted/tls-ca-bundle.pem"},
+			"/etc/ca-certificates/trust-source/anchors", "update-ca-trust extract",
+			"/etc/ca-certificates/extracted/tls-ca-bundle.pem"},
 		{"suse", []string{"/etc/pki/trust", "/var/lib/ca-certificates"},
 			"/etc/pki/trust/anchors", "update-ca-certificates", "/var/lib/ca-certificates/ca-bundle.pem"},
-		{"alpine", []string{"/etc/alpine-release", "/usr/sbin/update-ca-certificates"}, local, "update-ca-certificates", bundle},
-		{"debian", []string{"/etc/ca-certificates.conf", "/usr/sbin/update-ca-certificates"}, local, "update-ca-certificates", bundle},
+		{"alpine", []string{
+			"/etc/alpine-release",
+			"/usr/sbin/update-ca-certificates",
+		}, local, "update-ca-certificates", bundle},
+		{"debian", []string{
+			"/etc/ca-certificates.conf",
+			"/usr/sbin/update-ca-certificates",
+		}, local, "update-ca-certificates", bundle},
 	}
 }
 
@@ -99,7 +106,8 @@ func (s *trustStore) trusts(certificate []byte) (bool, error) {
 
 type certificates struct{ machine }
 
-// pendingUpdate exists from before a certificate changes until the bundle is made. Nothing else shows that a deleted one is still trusted.
+// pendingUpdate exists from before a certificate changes until the bundle is made. Nothing else shows that a deleted
+// one is still trusted.
 func pendingUpdate(id string) textfile.Part {
 	return textfile.Part{Path: "certificate-" + fileName(id), Private: true}
 }
@@ -171,8 +179,8 @@ func firstCertificate(data []byte) string {
 	return ""
 }
 
-// Verify asks OpenSSL about a certificate that package x509 refuses. Debian's tool copies anything into the bundle, and one unreadable
-// certificate makes all of it unusable.
+// Verify asks OpenSSL about a certificate that package x509 refuses. Debian's tool copies anything into the bundle, and
+// one unreadable certificate makes all of it unusable.
 func (k certificates) Verify(ctx context.Context, a *collection.Certificate) error {
 	block, _ := pem.Decode([]byte(a.Content))
 	if a.Ensure == resource.Absent {
@@ -181,16 +189,23 @@ func (k certificates) Verify(ctx context.Context, a *collection.Certificate) err
 	if _, err := x509.ParseCertificate(block.Bytes); err == nil {
 		return nil
 	}
-	if _, err := k.Run(ctx, sys.Command{Argv: []string{"openssl", "x509", "-noout"}, Stdin: pem.EncodeToMemory(block)}); err != nil {
+	if _, err := k.Run(ctx, sys.Command{
+		Argv:  []string{"openssl", "x509", "-noout"},
+		Stdin: pem.EncodeToMemory(block),
+	}); err != nil {
 		return fmt.Errorf("content is an unusual certificate, which openssl must accept: %w", err)
 	}
 	return nil
 }
 
-func (k certificates) Plan(ctx context.Context, id string, a *collection.Certificate) (resource.Diff, func() error, error) {
+func (k certificates) Plan(
+	ctx context.Context, id string, a *collection.Certificate,
+) (resource.Diff, func() error, error) {
 	s, err := detectTrustStore()
 	if s == nil {
-		return textfile.Presence(a.Ensure, false), func() error { return errors.New(noTrustStore + ": add the package ca-certificates") }, err
+		return textfile.Presence(a.Ensure, false), func() error {
+			return errors.New(noTrustStore + ": add the package ca-certificates")
+		}, err
 	}
 	write := func(f textfile.File) error {
 		return k.Revert(ctx, id, "", func() error { return k.Put(ctx, s.anchor(id), f) })
@@ -224,6 +239,7 @@ func (k certificates) Plan(ctx context.Context, id string, a *collection.Certifi
 		if trusted, err := s.trusts(block.Bytes); err != nil || trusted {
 			return err
 		}
-		return errors.Join(fmt.Errorf("%s left the certificate out of %s: it must be an authority, and not be distrusted", s.update, s.bundle), write(f))
+		return errors.Join(fmt.Errorf("%s left the certificate out of %s: it must be an authority, and not be distrusted",
+			s.update, s.bundle), write(f))
 	}, cmp.Or(err, linkErr)
 }

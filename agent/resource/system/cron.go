@@ -49,7 +49,8 @@ func (cronCollection) Provider(context.Context) resource.Provider {
 	return p
 }
 
-// cronJob is the two places of an entry: a file in /etc/cron.d, and for BusyBox, which reads none, a marked line in the user's table.
+// cronJob is the two places of an entry: a file in /etc/cron.d, and for BusyBox, which reads none, a marked line in the
+// user's table.
 type cronJob struct {
 	user, mark string
 	file, line textfile.Part
@@ -63,12 +64,15 @@ func cronJobOf(id string) cronJob {
 	}
 	mark := " # muster-" + fileName(name)
 	return cronJob{
-		user: user, mark: mark, file: textfile.Part{Path: "/etc/cron.d/muster-" + fileName(name)},
+		user:      user,
+		mark:      mark,
+		file:      textfile.Part{Path: "/etc/cron.d/muster-" + fileName(name)},
 		variables: textfile.Part{Path: "/etc/muster-cron-" + fileName(name) + ".env"},
 		line: textfile.Part{
 			Complete: true,
-			Path:     "/var/spool/cron/crontabs/" + user, Perm: 0o600,
-			Select: textfile.Where(func(line string) bool { return strings.HasSuffix(line, mark) }),
+			Path:     "/var/spool/cron/crontabs/" + user,
+			Perm:     0o600,
+			Select:   textfile.Where(func(line string) bool { return strings.HasSuffix(line, mark) }),
 		},
 	}
 }
@@ -105,8 +109,11 @@ func (j cronJob) content(a *collection.CronEntry) textfile.File {
 	return rootFile(text+singleSpaced(a.Schedule)+" "+j.user+" "+command+"\n", 0o600)
 }
 
-// exports returns a script for the user alone that sets variables, and the command that reads it. Without variables there is neither.
-func (k cron) exports(ctx context.Context, job cronJob, environment map[string]string) (f textfile.File, command string, err error) {
+// exports returns a script for the user alone that sets variables, and the command that reads it. Without variables
+// there is neither.
+func (k cron) exports(
+	ctx context.Context, job cronJob, environment map[string]string,
+) (f textfile.File, command string, err error) {
 	if len(environment) == 0 {
 		return f, "", nil
 	}
@@ -128,7 +135,8 @@ func compareCronLine(a *collection.CronEntry, line, prefix string) (d resource.D
 	if strings.HasPrefix(line, "@") {
 		count = 1
 	}
-	if fields := strings.SplitN(line, " ", count+1); len(fields) > count && line[0] != '#' && strings.HasPrefix(fields[count], prefix) {
+	if fields := strings.SplitN(line, " ", count+1); len(fields) > count && line[0] != '#' &&
+		strings.HasPrefix(fields[count], prefix) {
 		compare(&d, "schedule", singleSpaced(a.Schedule), textfile.Clip(strings.Join(fields[:count], " ")))
 		if command := cronCommand(fields[count][len(prefix):]); command != cronCommand(a.Command) {
 			d.Add("command", a.Command, textfile.Clip(command))
@@ -158,9 +166,11 @@ func (j cronJob) compareContent(a *collection.CronEntry, f textfile.File) (d res
 	return d
 }
 
-// withoutWords returns a schedule as five fields, if it can: BusyBox may be built without words such as @daily, and then ignores the entry.
+// withoutWords returns a schedule as five fields, if it can: BusyBox may be built without words such as @daily, and
+// then ignores the entry.
 func withoutWords(schedule string) string {
-	return strings.NewReplacer("@hourly", "0 * * * *", "@daily", "0 0 * * *", "@midnight", "0 0 * * *", "@weekly", "0 0 * * 0",
+	return strings.NewReplacer("@hourly", "0 * * * *", "@daily", "0 0 * * *",
+		"@midnight", "0 0 * * *", "@weekly", "0 0 * * 0",
 		"@monthly", "0 0 1 * *", "@yearly", "0 0 1 1 *", "@annually", "0 0 1 1 *").Replace(schedule)
 }
 
@@ -204,7 +214,9 @@ func (k cron) Plan(ctx context.Context, id string, a *collection.CronEntry) (res
 	line := singleSpaced(a.Schedule) + " " + prefix + cronCommand(a.Command)
 	switch {
 	case provider.Name == "":
-		return textfile.Ineffective(provider.Reason), func() error { return errors.New(provider.Reason + ": add the package cron or cronie, or use a timer") }, err
+		return textfile.Ineffective(provider.Reason), func() error {
+			return errors.New(provider.Reason + ": add the package cron or cronie, or use a timer")
+		}, err
 	case !d.Empty():
 	case (provider.Name == busybox) != (len(lines) > 0):
 		d = textfile.Ineffective("the entry was written for another kind of cron")

@@ -16,9 +16,18 @@ func testMounts(t *testing.T, h host) {
 	const at, state = `{"path":"/mnt/a b",`, `cat /etc/fstab; findmnt -no FSTYPE,OPTIONS '/mnt/a b' || true`
 	const tmpfs = at + `"device":"tmpfs","fstype":"tmpfs",`
 	resourcetest.Run(t, h.Get("mounts"), resourcetest.Case{
-		ID: "/mnt/a b", Want: tmpfs + `"options":"size=1M,noexec,noatime,nofail"}`, Other: tmpfs + `"options":"size=2000000"}`, Absent: at + `"ensure":"absent"}`,
-		Snapshot: func(t *testing.T) string { return sh(t, state) }, Disturb: running("mount -o remount,exec '/mnt/a b'"), Slow: true,
-		Invalid: map[string]string{at + `"device":"-a"}`: "device", tmpfs + `"options":"password=x"}`: "credentials=", tmpfs + `"mounted":false}`: "noauto"},
+		ID:       "/mnt/a b",
+		Want:     tmpfs + `"options":"size=1M,noexec,noatime,nofail"}`,
+		Other:    tmpfs + `"options":"size=2000000"}`,
+		Absent:   at + `"ensure":"absent"}`,
+		Snapshot: func(t *testing.T) string { return sh(t, state) },
+		Disturb:  running("mount -o remount,exec '/mnt/a b'"),
+		Slow:     true,
+		Invalid: map[string]string{
+			at + `"device":"-a"}`:             "device",
+			tmpfs + `"options":"password=x"}`: "credentials=",
+			tmpfs + `"mounted":false}`:        "noauto",
+		},
 	})
 	sh(t, `mount -t tmpfs -o size=3m,noexec,noatime none '/mnt/a b'; touch '/mnt/a b/kept'`)
 	found := sh(t, state)
@@ -28,8 +37,10 @@ func testMounts(t *testing.T, h host) {
 	h.Refuse(t, "mounts", tmpfs+`"options":"nonsense"}`, "mount ended")
 	h.Refuse(t, "mounts", at+`"device":"/dev/gone","fstype":"ext4","options":"nofail"}`, "nothing is mounted")
 	sh(t, `mkdir /mnt/empty`)
-	h.Refuse(t, "mounts", `{"path":"/mnt/empty/a/b","device":"tmpfs","fstype":"tmpfs","options":"nonsense"}`, "mount ended")
-	h.Refuse(t, "mounts", `{"path":"/mnt/empty/c","device":"/dev/gone","fstype":"ext4","options":"nofail"}`, "nothing is mounted")
+	h.Refuse(t, "mounts",
+		`{"path":"/mnt/empty/a/b","device":"tmpfs","fstype":"tmpfs","options":"nonsense"}`, "mount ended")
+	h.Refuse(t, "mounts", `{"path":"/mnt/empty/c","device":"/dev/gone","fstype":"ext4","options":"nofail"}`,
+		"nothing is mounted")
 	h.Refuse(t, "mounts", `{"path":"/mnt/empty","device":"tmpfs","fstype":"tmpfs","options":"nonsense"}`, "mount ended")
 	expect(t, `ls -A /mnt/empty`, "")
 	sh(t, `mkdir /mnt/private; ln -s /home/app/m /mnt/via; setpriv --reuid app ln -s /mnt/private /home/app/m`)
@@ -69,12 +80,14 @@ func testRenumberedDisks(t *testing.T, h host) {
 
 // testAutomount tests that the option excuses nothing while no automounter runs.
 func testAutomount(t *testing.T, h host) {
-	installed := h.Install(t, "mounts", "x", `{"path":"/mnt/auto","device":"tmpfs","fstype":"tmpfs","options":"x-systemd.automount"}`)
+	installed := h.Install(t, "mounts", "x",
+		`{"path":"/mnt/auto","device":"tmpfs","fstype":"tmpfs","options":"x-systemd.automount"}`)
 	sh(t, `umount /mnt/auto`)
 	installed.Repair(t, "mounted")
 }
 
-// inNamespace runs the test again in a mount namespace with its own /etc and /run, and reports whether this is that run.
+// inNamespace runs the test again in a mount namespace with its own /etc and /run, and reports whether this is that
+// run.
 func inNamespace(t *testing.T) bool {
 	if os.Getenv("MUSTER_MOUNT_NAMESPACE") != "" {
 		return true
@@ -94,7 +107,8 @@ func TestMountsOfDevices(t *testing.T) {
 	}
 	h := newHost(t, sys.Options{})
 	uuid := sh(t, `mkfs.ext4 -q /run/image 8M >/dev/null; blkid -o value -s UUID -p /run/image`)
-	image := h.Install(t, "mounts", "x", `{"path":"/run/a","device":"/run/image","fstype":"ext4","options":"loop,commit=5"}`)
+	image := h.Install(t, "mounts", "x",
+		`{"path":"/run/a","device":"/run/image","fstype":"ext4","options":"loop,commit=5"}`)
 	tagged := h.Install(t, "mounts", "x", `{"path":"/run/b","device":"UUID=`+uuid+`","options":"defaults,nodev","pass":2}`)
 	expect(t, `findmnt -no UUID /run/b; umount /run/b`, uuid)
 	tagged.Repair(t, "mounted")

@@ -33,7 +33,8 @@ func timerTriggers(id string) []string {
 	return names
 }
 
-// findOverrides returns the drop-in files that change what the attributes of a timer describe. An application may declare others.
+// findOverrides returns the drop-in files that change what the attributes of a timer describe. An application may
+// declare others.
 func findOverrides(id string) (names []string, err error) {
 	described := regexp.MustCompile(`(?m)^\s*(OnCalendar|On\w+Sec|Persistent|Unit|User|ExecStart)\s*=`)
 	for _, dir := range dropInDirs(id) {
@@ -83,7 +84,9 @@ func moveAside(name string) error {
 }
 
 // Record adds the names of the drop-in files that Apply will disable.
-func (c timerCollection) Record(ctx context.Context, id string, want json.RawMessage, copies resource.Copies) (resource.Original, error) {
+func (c timerCollection) Record(
+	ctx context.Context, id string, want json.RawMessage, copies resource.Copies,
+) (resource.Original, error) {
 	o, err := c.Collection.Record(ctx, id, want, copies)
 	if err != nil {
 		return o, err

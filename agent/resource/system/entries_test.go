@@ -12,8 +12,12 @@ import (
 func testLines(t *testing.T, h host) {
 	sh(t, `echo other >/run/f; chown app /run/f; chmod 640 /run/f`)
 	resourcetest.Run(t, h.Get("lines"), resourcetest.Case{
-		ID: "/run/f#x", Want: `{"path":"/run/f","line":"a"}`, Other: `{"path":"/run/f","line":"b"}`, Absent: `{"path":"/run/f","line":"a","ensure":"absent"}`,
-		Snapshot: contents("/run/f"), Invalid: map[string]string{
+		ID:       "/run/f#x",
+		Want:     `{"path":"/run/f","line":"a"}`,
+		Other:    `{"path":"/run/f","line":"b"}`,
+		Absent:   `{"path":"/run/f","line":"a","ensure":"absent"}`,
+		Snapshot: contents("/run/f"),
+		Invalid: map[string]string{
 			`{"path":"/run/f","line":"a\nb"}`:                  "line break",
 			`{"path":"/run/f","line":"a","match":"("}`:         "regular expression",
 			`{"path":"/run/f","line":"a","match":"a|"}`:        "every line",
@@ -29,8 +33,12 @@ func testINI(t *testing.T, h host) {
 	const key = `{"path":"/run/i","section":"s","key":"k",`
 	sh(t, `echo other=1 >/run/i`)
 	resourcetest.Run(t, h.Get("ini"), resourcetest.Case{
-		ID: "/run/i#s#k", Want: key + `"value":"1"}`, Other: key + `"value":"2"}`, Absent: key + `"ensure":"absent"}`, Snapshot: contents("/run/i"),
-		Invalid: map[string]string{key + `"value":"1\n[t]"}`: "line break", key + `"value":null}`: "value is missing"},
+		ID:       "/run/i#s#k",
+		Want:     key + `"value":"1"}`,
+		Other:    key + `"value":"2"}`,
+		Absent:   key + `"ensure":"absent"}`,
+		Snapshot: contents("/run/i"),
+		Invalid:  map[string]string{key + `"value":"1\n[t]"}`: "line break", key + `"value":null}`: "value is missing"},
 	})
 	h.Refuse(t, "ini", `{"path":"/run/new","key":"k","value":"1","mode":"4755"}`, "mode must")
 	h.Refuse(t, "ini", `{"path":"/run/new","key":"k","value":"1","owner":"gone"}`, "does not exist")
@@ -42,8 +50,12 @@ func testHosts(t *testing.T, h host) {
 	const want = `{"name":"db","addresses":["10.0.0.2"],"aliases":["sql"]}`
 	sh(t, `echo 127.0.0.1 localhost $(hostname) >/etc/hosts`)
 	resourcetest.Run(t, h.Get("hosts"), resourcetest.Case{
-		ID: "db", Want: want, Other: `{"name":"db","addresses":["10.0.0.3","FD00:0::1"]}`, Absent: `{"name":"db","ensure":"absent"}`,
-		Snapshot: contents("/etc/hosts"), Invalid: map[string]string{`{"name":"db","addresses":["10.0.0"]}`: "not an IP address"},
+		ID:       "db",
+		Want:     want,
+		Other:    `{"name":"db","addresses":["10.0.0.3","FD00:0::1"]}`,
+		Absent:   `{"name":"db","ensure":"absent"}`,
+		Snapshot: contents("/etc/hosts"),
+		Invalid:  map[string]string{`{"name":"db","addresses":["10.0.0"]}`: "not an IP address"},
 	})
 	sh(t, `echo 10.0.0.1 web db >>/etc/hosts`)
 	h.Install(t, "hosts", "x", want)
@@ -60,8 +72,10 @@ func testSSHKeys(t *testing.T, h host) {
 	installed := h.Install(t, "sshkeys", "x", want(`restrict,command="echo \"a, b\"" `+a))
 	t.Run("sshd reads a line that is stated before its blocks", func(t *testing.T) {
 		sh(t, `printf '#PasswordAuthentication yes\nMatch User backup\nPasswordAuthentication no\n' >/run/sshd_config`)
-		h.Install(t, "lines", "x", `{"path":"/run/sshd_config","match":"^#?PasswordAuthentication ","line":"PasswordAuthentication no","before":"^Match "}`)
-		expect(t, tools+`/opt/usr/sbin/sshd -T -f /run/sshd_config -h /run/b | grep ^passwordauth`, "passwordauthentication no")
+		h.Install(t, "lines", "x",
+			`{"path":"/run/sshd_config","match":"^#?PasswordAuthentication ","line":"PasswordAuthentication no","before":"^Match "}`)
+		expect(t, tools+`/opt/usr/sbin/sshd -T -f /run/sshd_config -h /run/b | grep ^passwordauth`,
+			"passwordauthentication no")
 	})
 	sh(t, `chmod 777 /home/app`)
 	installed.Repair(t, "present")
@@ -70,15 +84,26 @@ func testSSHKeys(t *testing.T, h host) {
 	installed.Repair(t, "present")
 	expect(t, login, "a, b")
 	for _, owner := range []string{"root", "sshd"} {
-		expect(t, `chown `+owner+` /home/app/.ssh/authorized_keys; chmod 600 /home/app/.ssh/authorized_keys; `+login, "refused")
+		expect(t, `chown `+owner+` /home/app/.ssh/authorized_keys; chmod 600 /home/app/.ssh/authorized_keys; `+login,
+			"refused")
 		h.Refuse(t, "sshkeys", want(a), "chown app")
 	}
 	sh(t, `chown app /home/app/.ssh/authorized_keys`)
 	installed.Release(t)
 	expect(t, login, "refused")
 	resourcetest.Run(t, h.Get("sshkeys"), resourcetest.Case{
-		ID: "app#x", Want: want(a), Other: want(b), Absent: `{"ensure":"absent",` + want(a)[1:], Snapshot: contents("/home/app/.ssh/authorized_keys"), Slow: true,
-		Invalid: map[string]string{want(a[:60]): "not a complete", want(a + "\n" + b): "line break", want("from=x " + a): "double quotes", want(sh(t, "cat /run/a")): "private key"},
+		ID:       "app#x",
+		Want:     want(a),
+		Other:    want(b),
+		Absent:   `{"ensure":"absent",` + want(a)[1:],
+		Snapshot: contents("/home/app/.ssh/authorized_keys"),
+		Slow:     true,
+		Invalid: map[string]string{
+			want(a[:60]):              "not a complete",
+			want(a + "\n" + b):        "line break",
+			want("from=x " + a):       "double quotes",
+			want(sh(t, "cat /run/a")): "private key",
+		},
 	})
 	h.Refuse(t, "sshkeys", fmt.Sprintf(`{"user":"gone","keys":[%q]}`, a), "does not exist")
 	sh(t, `touch /root/.ssh/authorized_keys`)

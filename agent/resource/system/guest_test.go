@@ -44,7 +44,8 @@ func TestInGuest(t *testing.T) {
 		{"lines", testLines}, {"ini", testINI}, {"hosts", testHosts}, {"sshkeys", testSSHKeys}, {"sudoers", testSudoers},
 		{"timers", testTimers}, {"sysctl", testSysctl}, {"mounts", testMounts}, {"binds", testBindMounts},
 		{"disks", testRenumberedDisks}, {"automount", testAutomount},
-		{"hostname", testHostname}, {"timezone", testTimezone}, {"certificates", testCertificates}, {"layouts", testTrustLayouts},
+		{"hostname", testHostname}, {"timezone", testTimezone},
+		{"certificates", testCertificates}, {"layouts", testTrustLayouts},
 	} {
 		t.Run(c.name, func(t *testing.T) { c.test(t, h) })
 	}
@@ -103,12 +104,13 @@ func contents(names ...string) func(*testing.T) string {
 
 func waitForContent(t *testing.T, name, want string) {
 	t.Helper()
-	err := poll.Wait(t.Context(), fmt.Sprintf("%q in %s", want, name), 150*time.Second, func(context.Context) (bool, error) {
-		if got := contents(name)(t); got != want {
-			return false, fmt.Errorf("it has %q", got)
-		}
-		return true, nil
-	})
+	err := poll.Wait(t.Context(), fmt.Sprintf("%q in %s", want, name),
+		150*time.Second, func(context.Context) (bool, error) {
+			if got := contents(name)(t); got != want {
+				return false, fmt.Errorf("it has %q", got)
+			}
+			return true, nil
+		})
 	if err != nil {
 		t.Fatal(err)
 	}

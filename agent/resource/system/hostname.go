@@ -21,10 +21,14 @@ type hostname struct{ machine }
 
 // valuePart returns the lines of a file that are neither empty nor comments.
 func valuePart(name string) textfile.Part {
-	return textfile.Part{Path: name, Complete: true, Select: textfile.Where(func(line string) bool {
-		line = strings.TrimSpace(line)
-		return line != "" && line[0] != '#'
-	})}
+	return textfile.Part{
+		Path:     name,
+		Complete: true,
+		Select: textfile.Where(func(line string) bool {
+			line = strings.TrimSpace(line)
+			return line != "" && line[0] != '#'
+		}),
+	}
 }
 
 // value returns the text of a file's valuePart.
@@ -53,7 +57,9 @@ func (k hostname) Read(context.Context, string) (resource.State, error) {
 	return resource.State{"present": true, "name": name}, err
 }
 
-func (k hostname) Plan(ctx context.Context, id string, a *collection.Hostname) (d resource.Diff, apply func() error, err error) {
+func (k hostname) Plan(
+	ctx context.Context, id string, a *collection.Hostname,
+) (d resource.Diff, apply func() error, err error) {
 	stored, storedErr := k.value("/etc/hostname")
 	live, err := os.Hostname()
 	compare(&d, "name", a.Name, stored)

@@ -58,14 +58,20 @@ func testBusyboxCron(t *testing.T, h host) {
 		sh(t, `cut -d' ' -f6- /var/spool/cron/crontabs/app | setpriv --reuid app sh`)
 	}
 	waitForContent(t, "/out/crond", cronOutput)
-	expect(t, `grep -rh 's 5%' /var/spool/cron/crontabs /out/parsed || stat -c '%U %a' /etc/muster-cron-*`, "app 400") // the command is public
+	// The command is public.
+	expect(t, `grep -rh 's 5%' /var/spool/cron/crontabs /out/parsed || stat -c '%U %a' /etc/muster-cron-*`, "app 400")
 	sh(t, `systemctl stop test-crond`)
 }
 
 func testCronDaemon(t *testing.T, h host, daemon, schedule, file string) {
 	resourcetest.Run(t, h.Get("cron"), resourcetest.Case{
-		ID: "root#x", Want: `{"schedule":"*/5 1-3 * jan mon-fri","command":"date +%F"}`, Other: `{"schedule":"@daily","command":"true"}`, Absent: absent,
-		Snapshot: contents("/etc/cron.d/muster-x", "/var/spool/cron/crontabs/root"), Slow: daemon == "crond", Invalid: map[string]string{
+		ID:       "root#x",
+		Want:     `{"schedule":"*/5 1-3 * jan mon-fri","command":"date +%F"}`,
+		Other:    `{"schedule":"@daily","command":"true"}`,
+		Absent:   absent,
+		Snapshot: contents("/etc/cron.d/muster-x", "/var/spool/cron/crontabs/root"),
+		Slow:     daemon == "crond",
+		Invalid: map[string]string{
 			`{"schedule":"60 * * * *","command":"true"}`:     "the minute",
 			`{"schedule":"* * * * * root","command":"true"}`: "five fields",
 			`{"schedule":"@daily","command":"a\nb"}`:         "line break",
@@ -81,10 +87,18 @@ func testCronDaemon(t *testing.T, h host, daemon, schedule, file string) {
 
 func testTimers(t *testing.T, h host) {
 	resourcetest.Run(t, h.Get("timers"), resourcetest.Case{
-		ID: "x", Want: `{"calendar":"2099-01-01","command":["true"]}`, Other: `{"calendar":"2098-01-01","command":["true"],"enabled":false}`, Absent: absent,
-		Snapshot: contents(unitDir+"muster-x.timer", unitDir+"muster-timer-x.service", unitDir+"timers.target.wants/muster-x.timer"),
-		Disturb:  running("systemctl stop muster-x.timer"), Slow: true,
-		Invalid: map[string]string{`{"calendar":"daily\nA=b","command":["true"]}`: "calendar", `{"calendar":"daily","command":["+/bin/true"]}`: "command"},
+		ID:     "x",
+		Want:   `{"calendar":"2099-01-01","command":["true"]}`,
+		Other:  `{"calendar":"2098-01-01","command":["true"],"enabled":false}`,
+		Absent: absent,
+		Snapshot: contents(unitDir+"muster-x.timer", unitDir+"muster-timer-x.service",
+			unitDir+"timers.target.wants/muster-x.timer"),
+		Disturb: running("systemctl stop muster-x.timer"),
+		Slow:    true,
+		Invalid: map[string]string{
+			`{"calendar":"daily\nA=b","command":["true"]}`:  "calendar",
+			`{"calendar":"daily","command":["+/bin/true"]}`: "command",
+		},
 	})
 	h.Refuse(t, "timers", `{"calendar":"sometimes","command":["true"]}`, "sometimes")
 	h.Refuse(t, "timers", `{"calendar":"30 2 * * *","command":["true"]}`, "systemd.time(7)")
@@ -98,10 +112,12 @@ func testTimers(t *testing.T, h host) {
 	installed.Repair(t, "enabled")
 	sh(t, `systemctl stop muster-x.timer`)
 	installed.Repair(t, "running")
-	expect(t, `systemctl show -P Environment muster-timer-x; stat -c %a `+unitDir+`*.env; echo B=1 >>`+unitDir+`muster-timer-x.service.env`, "600")
+	expect(t, `systemctl show -P Environment muster-timer-x; stat -c %a `+unitDir+`*.env; echo B=1 >>`+
+		unitDir+`muster-timer-x.service.env`, "600")
 	installed.Repair(t, "environment")
 	const dropIns = "/run/systemd/system/muster-timer-x.service.d"
-	sh(t, `mkdir `+dropIns+`; cd `+dropIns+`; printf '[Service]\nUser=root' >a.conf; printf '[Service]\nExecStartPost=false' >b.conf`)
+	sh(t, `mkdir `+dropIns+`; cd `+dropIns+
+		`; printf '[Service]\nUser=root' >a.conf; printf '[Service]\nExecStartPost=false' >b.conf`)
 	installed.Repair(t, "present")
 	expect(t, `ls `+dropIns, "a.conf.disabled\nb.conf")
 	sh(t, `cd `+dropIns+`; printf '[Service]\nUser=0' >a.conf`)

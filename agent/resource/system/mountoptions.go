@@ -13,7 +13,8 @@ import (
 // hasNoSource reports whether a type of file system ignores its source.
 func hasNoSource(fstype string) bool {
 	return slices.Contains([]string{
-		"tmpfs", "ramfs", "proc", "sysfs", "devpts", "devtmpfs", "cgroup2", "mqueue", "hugetlbfs", "debugfs", "tracefs", "securityfs", "bpf",
+		"tmpfs", "ramfs", "proc", "sysfs", "devpts", "devtmpfs", "cgroup2", "mqueue", "hugetlbfs",
+		"debugfs", "tracefs", "securityfs", "bpf",
 		"configfs", "pstore", "efivarfs", "binfmt_misc", "fusectl", "selinuxfs", "rpc_pipefs", "nfsd", "overlay",
 	}, fstype)
 }
@@ -28,7 +29,8 @@ func optionValues(options string) map[string]string {
 	return values
 }
 
-// shownOptions returns the options that the kernel reports reliably for a type of file system, with the values for which it omits them.
+// shownOptions returns the options that the kernel reports reliably for a type of file system, with the values for
+// which it omits them.
 func shownOptions(fstype string) map[string]string {
 	return map[string]map[string]string{
 		"proc":    {"hidepid": "off", "gid": "0", "subset": ""},
@@ -40,13 +42,15 @@ func shownOptions(fstype string) map[string]string {
 	}[fstype]
 }
 
-// sameOption reports whether two values of an option mean the same. mount(8) turns names of users into numbers, which are not compared.
+// sameOption reports whether two values of an option mean the same. mount(8) turns names of users into numbers, which
+// are not compared.
 func sameOption(name, stated, found string) bool {
 	if name == "hidepid" {
 		words := map[string]string{"0": "off", "1": "noaccess", "2": "invisible", "4": "ptraceable"}
 		return cmp.Or(words[stated], stated) == cmp.Or(words[found], found)
 	}
-	if _, err := strconv.Atoi(stated); (err != nil && (name == "uid" || name == "gid")) || (name == "commit" && stated == "0") {
+	if _, err := strconv.Atoi(stated); (err != nil && (name == "uid" || name == "gid")) ||
+		(name == "commit" && stated == "0") {
 		return true
 	}
 	return strings.TrimLeft(stated, "0") == strings.TrimLeft(found, "0")
@@ -58,20 +62,27 @@ func contradictedOptions(a *collection.Mount, live *liveMount) map[string]string
 	found := optionValues(live.Options)
 	other := map[string]string{}
 	for name, omitted := range shownOptions(live.FSType) {
-		if value := cmp.Or(found[name], omitted); stated[name] != "" && !a.HasOption("bind") && !sameOption(name, stated[name], value) {
+		if value := cmp.Or(found[name], omitted); stated[name] != "" && !a.HasOption("bind") &&
+			!sameOption(name, stated[name], value) {
 			other[name] = value
 		}
 	}
 	return other
 }
 
-// resets returns the options that take back those which a remount keeps unless they are named, each followed by a comma.
+// resets returns the options that take back those which a remount keeps unless they are named, each followed by a
+// comma.
 func resets(a *collection.Mount, live *liveMount) (options string) {
 	defaults := map[string]map[string]string{
 		"proc":  {"hidepid": "hidepid=0", "gid": "gid=0"},
 		"tmpfs": {"size": "size=50%"},
 		"ext4":  {"commit": "commit=0", "discard": "nodiscard", "nobarrier": "barrier", "nodelalloc": "delalloc"},
-		"btrfs": {"compress": "compress=no", "compress-force": "compress=no", "commit": "commit=30", "autodefrag": "noautodefrag"},
+		"btrfs": {
+			"compress":       "compress=no",
+			"compress-force": "compress=no",
+			"commit":         "commit=30",
+			"autodefrag":     "noautodefrag",
+		},
 	}[live.FSType]
 	stated := optionValues(a.Options)
 	found := optionValues(live.Options)
@@ -87,7 +98,8 @@ func resets(a *collection.Mount, live *liveMount) (options string) {
 	return options
 }
 
-// keptOptions returns the options that are still in effect from entries of fstab, and that the wanted state does not have.
+// keptOptions returns the options that are still in effect from entries of fstab, and that the wanted state does not
+// have.
 func keptOptions(entries []string, wanted, now string) (kept []string) {
 	previous := optionValues(parseFstabLine(wanted).Options)
 	is := parseFstabLine(now)

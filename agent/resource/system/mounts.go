@@ -26,7 +26,9 @@ type mounts struct{ machine }
 func mountTriggers(point string) []string { return []string{point} }
 
 // Record adds the mount point, so that the agent removes one that it has created.
-func (c mountCollection) Record(ctx context.Context, id string, want json.RawMessage, copies resource.Copies) (resource.Original, error) {
+func (c mountCollection) Record(
+	ctx context.Context, id string, want json.RawMessage, copies resource.Copies,
+) (resource.Original, error) {
 	o, err := c.Collection.Record(ctx, id, want, copies)
 	o.Dir = id
 	return o, err
@@ -47,7 +49,8 @@ func (k mounts) Current(_ context.Context, id string) (string, error) {
 	return fstabLine(a), err
 }
 
-// errKept is returned for options that a remount has not changed. fstab is written in spite of it, so that the next mount applies them.
+// errKept is returned for options that a remount has not changed. fstab is written in spite of it, so that the next
+// mount applies them.
 var errKept = errors.New("a remount does not change that: unmount it or reboot, and apply it again")
 
 func (k mounts) Revert(ctx context.Context, id, state string, restoreFiles func() error) error {
@@ -175,7 +178,8 @@ func (k mounts) compareLive(ctx context.Context, d *resource.Diff, a *collection
 	return err
 }
 
-// activate mounts, remounts or replaces a file system, and verifies the result: mount(8) succeeds for a missing device with nofail.
+// activate mounts, remounts or replaces a file system, and verifies the result: mount(8) succeeds for a missing device
+// with nofail.
 func (k mounts) activate(ctx context.Context, a *collection.Mount) error {
 	live, err := mountedAt(a.Path)
 	if err == nil && path.IsAbs(a.Device) {
@@ -214,8 +218,8 @@ func (k mounts) mountElsewhere(ctx context.Context, a collection.Mount, use func
 	return cmp.Or(err, k.unmount(ctx, point), ignoreMissing(k.Machine.Remove(point)))
 }
 
-// checkPath returns sys.ErrUnsafePath if a user could redirect mount(8). It checks the directory of a path, and that of each link on
-// the way to its target.
+// checkPath returns sys.ErrUnsafePath if a user could redirect mount(8). It checks the directory of a path, and that of
+// each link on the way to its target.
 func (k mounts) checkPath(name string) error {
 	const maxLinks = 40
 	for range maxLinks {
@@ -237,7 +241,8 @@ func (k mounts) checkPath(name string) error {
 	return fmt.Errorf("%s: %w", name, syscall.ELOOP)
 }
 
-// mount removes a mount point that it has made if it fails, since the agent keeps no record of a resource that had no effect.
+// mount removes a mount point that it has made if it fails, since the agent keeps no record of a resource that had no
+// effect.
 func (k mounts) mount(ctx context.Context, a collection.Mount, point string) (err error) {
 	a.Path = point
 	missing, err := listMissing(point)
@@ -257,7 +262,10 @@ func (k mounts) mount(ctx context.Context, a collection.Mount, point string) (er
 	if err = k.checkPath(point); errors.Is(err, sys.ErrUnsafePath) {
 		err = k.mountElsewhere(ctx, a, func(source string) error { return k.Machine.Bind(source, point) })
 	} else if err == nil {
-		_, err = k.Run(ctx, sys.Command{Argv: []string{"mount", "-t", a.FSType, "-o", a.Options, "--", a.Device, point}, StartsDaemons: true})
+		_, err = k.Run(ctx, sys.Command{
+			Argv:          []string{"mount", "-t", a.FSType, "-o", a.Options, "--", a.Device, point},
+			StartsDaemons: true,
+		})
 	}
 	if err != nil {
 		return err
@@ -302,7 +310,12 @@ func (k mounts) remount(ctx context.Context, a *collection.Mount, live *liveMoun
 		if err := unix.Statfs(a.Device, &source); err != nil {
 			return fmt.Errorf("examine %s: %w", a.Device, err)
 		}
-		for flag, option := range map[int64]string{unix.ST_RDONLY: "ro,", unix.ST_NOSUID: "nosuid,", unix.ST_NODEV: "nodev,", unix.ST_NOEXEC: "noexec,"} {
+		for flag, option := range map[int64]string{
+			unix.ST_RDONLY: "ro,",
+			unix.ST_NOSUID: "nosuid,",
+			unix.ST_NODEV:  "nodev,",
+			unix.ST_NOEXEC: "noexec,",
+		} {
 			if int64(source.Flags)&flag != 0 {
 				options += option
 			}

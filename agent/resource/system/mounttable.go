@@ -49,11 +49,19 @@ func parseFstabLine(line string) collection.Mount {
 	}
 	dump, _ := strconv.Atoi(f[4]) // both are optional
 	pass, _ := strconv.Atoi(f[5])
-	return collection.Mount{Device: f[0], Path: path.Clean(f[1]), FSType: cmp.Or(f[2], "auto"), Options: cmp.Or(f[3], "defaults"), Dump: dump, Pass: pass}
+	return collection.Mount{
+		Device:  f[0],
+		Path:    path.Clean(f[1]),
+		FSType:  cmp.Or(f[2], "auto"),
+		Options: cmp.Or(f[3], "defaults"),
+		Dump:    dump,
+		Pass:    pass,
+	}
 }
 
 func fstabLine(a *collection.Mount) string {
-	return fmt.Sprintf("%s %s %s %s %d %d", escapeField(a.Device), escapeField(a.Path), a.FSType, escapeField(a.Options), a.Dump, a.Pass)
+	return fmt.Sprintf("%s %s %s %s %d %d",
+		escapeField(a.Device), escapeField(a.Path), a.FSType, escapeField(a.Options), a.Dump, a.Pass)
 }
 
 func fstabPart(point string) textfile.Part {
@@ -61,7 +69,9 @@ func fstabPart(point string) textfile.Part {
 		Path:   "/etc/fstab",
 		Select: textfile.Where(func(line string) bool { return parseFstabLine(line).Path == point }),
 		Place: func(lines []string) (int, string) { // mount -a follows the order of the file
-			if i := slices.IndexFunc(lines, func(line string) bool { return strings.HasPrefix(parseFstabLine(line).Path, point+"/") }); i >= 0 {
+			if i := slices.IndexFunc(lines, func(line string) bool {
+				return strings.HasPrefix(parseFstabLine(line).Path, point+"/")
+			}); i >= 0 {
 				return i, ""
 			}
 			return len(lines), ""
@@ -89,7 +99,8 @@ func resolve(name string) (string, error) {
 	return cmp.Or(real, name), ignoreMissing(err)
 }
 
-// mountedAt returns the uppermost mount on a path, or nil. It does not touch a mounted file system, whose server may be down.
+// mountedAt returns the uppermost mount on a path, or nil. It does not touch a mounted file system, whose server may be
+// down.
 func mountedAt(point string) (*liveMount, error) {
 	table, err := os.ReadFile("/proc/self/mountinfo")
 	if err != nil {
@@ -116,7 +127,8 @@ func awaitsAccess(point string) (bool, error) {
 	return strings.Contains(string(table), " "+escapeField(point)+" autofs "), err
 }
 
-// lastingName returns the link with the UUID of a device, if udev has made one. After a boot /dev/sdb may be another disk.
+// lastingName returns the link with the UUID of a device, if udev has made one. After a boot /dev/sdb may be another
+// disk.
 func lastingName(device string) (string, error) {
 	const dir = "/dev/disk/by-uuid/"
 	links, err := os.ReadDir(dir)
@@ -138,11 +150,17 @@ func findMount(table, point string) (top *liveMount) {
 			continue
 		}
 		m := &liveMount{id: f[0], parent: f[1], number: f[2], root: f[3], flags: f[5]}
-		m.Mount = collection.Mount{Path: f[4], FSType: g[0], Device: g[1], Options: f[5] + strings.TrimPrefix(","+g[2], ",rw")}
+		m.Mount = collection.Mount{
+			Path:    f[4],
+			FSType:  g[0],
+			Device:  g[1],
+			Options: f[5] + strings.TrimPrefix(","+g[2], ",rw"),
+		}
 		if m.Path == point && (top == nil || top.parent != m.id) {
 			top = m
 			for _, other := range slices.Backward(earlier) {
-				if rest, below := strings.CutPrefix(m.root+"/", strings.TrimSuffix(other.root, "/")+"/"); below && other.number == m.number {
+				if rest, below := strings.CutPrefix(m.root+"/", strings.TrimSuffix(other.root, "/")+"/"); below &&
+					other.number == m.number {
 					m.bindOf = path.Join(other.Path, rest)
 				}
 			}
@@ -187,18 +205,23 @@ func (k mounts) sameDevice(ctx context.Context, a *collection.Mount, live *liveM
 
 // sameType allows for types that the kernel names differently, such as nfs4 for nfs.
 func sameType(a *collection.Mount, live *liveMount) bool {
-	return a.FSType == "auto" || a.HasOption("bind") || strings.HasPrefix(live.FSType, a.FSType) || strings.HasPrefix(live.FSType, "fuse")
+	return a.FSType == "auto" || a.HasOption("bind") || strings.HasPrefix(live.FSType, a.FSType) ||
+		strings.HasPrefix(live.FSType, "fuse")
 }
 
-// optionsInEffect returns the stated options, in which those that the kernel contradicts are replaced. It compares only what the kernel
-// reports reliably. The others stay, so that adopting the result does not take options such as nofail out of fstab.
+// optionsInEffect returns the stated options, in which those that the kernel contradicts are replaced. It compares only
+// what the kernel reports reliably. The others stay, so that adopting the result does not take options such as nofail
+// out of fstab.
 func optionsInEffect(a *collection.Mount, live *liveMount) string {
 	options := strings.Split(a.Options, ",")
 	replace := func(stated, found string) {
-		options = append(slices.DeleteFunc(options, func(o string) bool { return o == stated || strings.HasPrefix(o, stated+"=") }), found)
+		options = append(slices.DeleteFunc(options, func(o string) bool {
+			return o == stated || strings.HasPrefix(o, stated+"=")
+		}), found)
 	}
 	flags := map[string]bool{}
-	if !a.HasOption("bind") && !slices.Contains([]string{"iso9660", "udf", "squashfs", "erofs", "cramfs", "overlay"}, live.FSType) {
+	if !a.HasOption("bind") &&
+		!slices.Contains([]string{"iso9660", "udf", "squashfs", "erofs", "cramfs", "overlay"}, live.FSType) {
 		flags["ro"] = false
 	}
 	for _, option := range options {

@@ -47,7 +47,8 @@ func TestOptionThatRemountIgnoresOrKeepsIsReported(t *testing.T) {
 	expect(t, `findmnt -sno OPTIONS /run/a`, "mode=0700")
 	found, err := mounts{}.Current(t.Context(), "/run/a")
 	h.Install(t, "mounts", "x", tmpfs+`"nr_inodes=99"}`)
-	if now, _ := (mounts{}).Current(t.Context(), "/run/a"); err != nil || len(keptOptions([]string{sh(t, "cat /etc/fstab")}, found, now)) != 1 {
+	if now, _ := (mounts{}).Current(t.Context(), "/run/a"); err != nil ||
+		len(keptOptions([]string{sh(t, "cat /etc/fstab")}, found, now)) != 1 {
 		t.Errorf("nr_inodes does not count as kept in %q after %q (%v)", now, found, err)
 	}
 }
@@ -61,7 +62,8 @@ func TestMountBelowDirectoryOfUserFollowsNoLink(t *testing.T) {
 	h := newHost(t, sys.Options{})
 	installed := h.Install(t, "mounts", "x", data+`noexec"}`)
 	h.Install(t, "mounts", "x", data+`nodev"}`)
-	expect(t, `findmnt -no VFS-OPTIONS /run/db/15/data; findmnt -lno TARGET -t ext4 | grep ^/run/db`, "rw,nodev,relatime\n/run/db/15/data")
+	expect(t, `findmnt -no VFS-OPTIONS /run/db/15/data; findmnt -lno TARGET -t ext4 | grep ^/run/db`,
+		"rw,nodev,relatime\n/run/db/15/data")
 	m, err := sys.New(sys.Options{})
 	if err == nil {
 		err = m.Chown("/run/db/15/data", 70, 70)

@@ -20,8 +20,13 @@ import (
 func testSudoers(t *testing.T, h host) {
 	const allowed = `sudo -l -U app /usr/bin/id 2>/dev/null || echo no`
 	resourcetest.Run(t, h.Get("sudoers"), resourcetest.Case{
-		ID: "x", Want: `{"content":"app ALL=/bin/ls"}`, Other: `{"content":"app ALL=/bin/df\n"}`, Absent: absent,
-		Snapshot: contents(sudoersDir + "/x"), Disturb: running("chmod 666 /etc/sudoers.d/x"), Slow: true,
+		ID:       "x",
+		Want:     `{"content":"app ALL=/bin/ls"}`,
+		Other:    `{"content":"app ALL=/bin/df\n"}`,
+		Absent:   absent,
+		Snapshot: contents(sudoersDir + "/x"),
+		Disturb:  running("chmod 666 /etc/sudoers.d/x"),
+		Slow:     true,
 	})
 	installed := h.Install(t, "sudoers", "a.b", `{"content":"Cmnd_Alias ID=/bin/ls"}`)
 	h.Install(t, "sudoers", "a.b", `{"content":"Cmnd_Alias ID=/usr/bin/id"}`)
@@ -45,9 +50,16 @@ func testSysctl(t *testing.T, h host) {
 	const key, ports = `{"key":"net.ipv4.ip_default_ttl",`, `{"key":"net/ipv4/ip_local_port_range",`
 	sh(t, `rm /usr/lib/sysctl.d/*`) // they have parameters that the guest shares with its host
 	resourcetest.Run(t, h.Get("sysctl"), resourcetest.Case{
-		ID: "net.ipv4.ip_default_ttl", Want: key + `"value":"70"}`, Other: key + `"value":"0x50"}`, Absent: key + `"ensure":"absent"}`,
-		Snapshot: contents("/etc/sysctl.d/zz-muster.conf", "/proc/sys/net/ipv4/ip_default_ttl"), Disturb: running("sysctl net.ipv4.ip_default_ttl=9"),
-		Invalid: map[string]string{key + `"value":"1\na=b"}`: "line break", `{"key":"net/../../x","value":"1"}`: "key must be"},
+		ID:       "net.ipv4.ip_default_ttl",
+		Want:     key + `"value":"70"}`,
+		Other:    key + `"value":"0x50"}`,
+		Absent:   key + `"ensure":"absent"}`,
+		Snapshot: contents("/etc/sysctl.d/zz-muster.conf", "/proc/sys/net/ipv4/ip_default_ttl"),
+		Disturb:  running("sysctl net.ipv4.ip_default_ttl=9"),
+		Invalid: map[string]string{
+			key + `"value":"1\na=b"}`:           "line break",
+			`{"key":"net/../../x","value":"1"}`: "key must be",
+		},
 	})
 	h.Refuse(t, "sysctl", key+`"value":"999"}`, "refuses")
 	h.Refuse(t, "sysctl", `{"key":"net.none","value":"1"}`, "no parameter")
@@ -58,7 +70,8 @@ func testSysctl(t *testing.T, h host) {
 	installed := h.Install(t, "sysctl", "x", ports+`"value":" 2000  5000"}`)
 	h.Install(t, "sysctl", "x", `{"key":"net.ipv4.conf.v.1.arp_ignore","value":"2"}`)
 	for _, boot := range []string{"sysctl -q --system", "/lib/systemd/systemd-sysctl --prefix /net/ipv4"} {
-		expect(t, `cd /proc/sys/net/ipv4; echo 0 >conf/v.1/arp_ignore; `+boot+`; cat conf/v.1/arp_ignore ip_local_port_range`, "2\n2000\t5000")
+		expect(t, `cd /proc/sys/net/ipv4; echo 0 >conf/v.1/arp_ignore; `+boot+`; cat conf/v.1/arp_ignore ip_local_port_range`,
+			"2\n2000\t5000")
 	}
 	sh(t, `rm /etc/sysctl.d/zz-muster.conf`)
 	installed.Repair(t, "persist")
@@ -68,8 +81,13 @@ func testSysctl(t *testing.T, h host) {
 
 func testHostname(t *testing.T, h host) {
 	resourcetest.Run(t, h.Get("hostname"), resourcetest.Case{
-		ID: "hostname", Exists: true, Want: `{"name":"web-1.example.com"}`, Other: `{"name":"b"}`, Disturb: running("hostname c"),
-		Snapshot: contents("/etc/hostname", kernelHostname), Invalid: map[string]string{`{"name":"-a"}`: "name must"},
+		ID:       "hostname",
+		Exists:   true,
+		Want:     `{"name":"web-1.example.com"}`,
+		Other:    `{"name":"b"}`,
+		Disturb:  running("hostname c"),
+		Snapshot: contents("/etc/hostname", kernelHostname),
+		Invalid:  map[string]string{`{"name":"-a"}`: "name must"},
 	})
 	h.Install(t, "hostname", "x", `{"name":"b"}`).Purge(t)
 	expect(t, `hostname; hostnamectl --static`, "web-1.example.com\nweb-1.example.com")
@@ -77,8 +95,13 @@ func testHostname(t *testing.T, h host) {
 
 func testTimezone(t *testing.T, h host) {
 	resourcetest.Run(t, h.Get("timezone"), resourcetest.Case{
-		ID: "timezone", Exists: true, Want: `{"zone":"Asia/Tokyo"}`, Other: `{"zone":"UTC"}`, Disturb: running("timedatectl set-timezone Europe/Rome"),
-		Snapshot: contents(localtime, zoneName), Invalid: map[string]string{`{"zone":"../../../etc/shadow"}`: "zone must"},
+		ID:       "timezone",
+		Exists:   true,
+		Want:     `{"zone":"Asia/Tokyo"}`,
+		Other:    `{"zone":"UTC"}`,
+		Disturb:  running("timedatectl set-timezone Europe/Rome"),
+		Snapshot: contents(localtime, zoneName),
+		Invalid:  map[string]string{`{"zone":"../../../etc/shadow"}`: "zone must"},
 	})
 	h.Refuse(t, "timezone", `{"zone":"Europe"}`, "has no zone")
 	alias := h.Install(t, "timezone", "x", `{"zone":"UTC"}`)
@@ -101,12 +124,19 @@ func newAuthority(t *testing.T, name string) string {
 func testCertificates(t *testing.T, h host) {
 	const trusted = `for n in a b; do for store in -no-CAfile '-no-CApath -no-CAstore -CAfile /etc/ssl/certs/ca-certificates.crt'; do
 		if openssl verify $store /run/$n.crt >/dev/null 2>&1; then printf $n; fi; done; done`
-	sh(t, `sed -i '$!d' /etc/ca-certificates.conf; rm /etc/ssl/certs/*; update-ca-certificates`) // it is slow with all authorities
+	// It is slow with all authorities.
+	sh(t, `sed -i '$!d' /etc/ca-certificates.conf; rm /etc/ssl/certs/*; update-ca-certificates`)
 	a := newAuthority(t, "a")
 	b := newAuthority(t, "b")
 	resourcetest.Run(t, h.Get("certificates"), resourcetest.Case{
-		ID: "x", Want: a, Other: b, Absent: absent, Slow: true,
-		Snapshot: contents("/etc/ssl/certs/ca-certificates.crt"), Disturb: running(": >/etc/ssl/certs/ca-certificates.crt"), Invalid: map[string]string{
+		ID:       "x",
+		Want:     a,
+		Other:    b,
+		Absent:   absent,
+		Slow:     true,
+		Snapshot: contents("/etc/ssl/certs/ca-certificates.crt"),
+		Disturb:  running(": >/etc/ssl/certs/ca-certificates.crt"),
+		Invalid: map[string]string{
 			fmt.Sprintf(`{"content":%q}`, sh(t, "cat /run/a.crt /run/a.key")): "private key",
 			fmt.Sprintf(`{"content":%q}`, sh(t, "cat /run/a.crt /run/b.crt")): "several",
 		},
@@ -135,8 +165,8 @@ func testCertificates(t *testing.T, h host) {
 	expect(t, trusted+`; find /etc/ssl/certs -xtype l`, "")
 }
 
-// testTrustLayouts tests the choice, and that a tool without effect is noticed. Debian lacks the scripts of the others, but has p11-kit,
-// which three of them call.
+// testTrustLayouts tests the choice, and that a tool without effect is noticed. Debian lacks the scripts of the others,
+// but has p11-kit, which three of them call.
 func testTrustLayouts(t *testing.T, h host) {
 	sh(t, `for deb in /debs/*p11-kit*.deb; do dpkg-deb -x $deb /; done`)
 	for _, s := range slices.Backward(trustStores()) {

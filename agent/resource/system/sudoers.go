@@ -47,12 +47,13 @@ func (k sudoers) policy() (lines []string, include int, err error) {
 	}
 	return lines, slices.IndexFunc(lines, func(line string) bool {
 		f := strings.Fields(line)
-		return len(f) > 1 && (f[0] == "@includedir" || f[0] == "#includedir") && path.Clean(strings.Trim(f[1], `"`)) == sudoersDir
+		return len(f) > 1 && (f[0] == "@includedir" || f[0] == "#includedir") &&
+			path.Clean(strings.Trim(f[1], `"`)) == sudoersDir
 	}), err
 }
 
-// Verify checks the rules alone. Those that include files wait for verifyTogether: an earlier step may write these, and in a dry run visudo
-// would quote any file.
+// Verify checks the rules alone. Those that include files wait for verifyTogether: an earlier step may write these, and
+// in a dry run visudo would quote any file.
 func (k sudoers) Verify(ctx context.Context, a *collection.Sudoers) error {
 	if a.Ensure == resource.Absent || strings.Contains(a.Content, "@include") || strings.Contains(a.Content, "#include") {
 		return nil
@@ -89,12 +90,13 @@ func (k sudoers) verifyTogether(ctx context.Context, name, candidate string) err
 		}
 		lines[include] += "#include " + strings.ReplaceAll(file, " ", `\ `) + "\n"
 	}
-	return k.WithCandidate(ctx, sudoersMain, []byte(strings.Join(lines, "\n")+"\n"), func(ctx context.Context, policy string) error {
-		if err := k.run(ctx, "visudo", "-c", "-f", policy); err != nil {
-			return fmt.Errorf("together with the other rules of the machine, %w", err)
-		}
-		return nil
-	})
+	return k.WithCandidate(ctx, sudoersMain, []byte(strings.Join(lines, "\n")+"\n"),
+		func(ctx context.Context, policy string) error {
+			if err := k.run(ctx, "visudo", "-c", "-f", policy); err != nil {
+				return fmt.Errorf("together with the other rules of the machine, %w", err)
+			}
+			return nil
+		})
 }
 
 func (k sudoers) Plan(ctx context.Context, id string, a *collection.Sudoers) (resource.Diff, func() error, error) {

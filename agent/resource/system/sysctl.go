@@ -38,25 +38,29 @@ const (
 	lastSysctlFile = "/etc/sysctl.conf"
 )
 
-// sysctlParts returns the key's lines in the agent's file, which sorts after the numbered ones, and in the file that sysctl(8) reads last.
+// sysctlParts returns the key's lines in the agent's file, which sorts after the numbered ones, and in the file that
+// sysctl(8) reads last.
 func sysctlParts(key string) (own, last textfile.Part) {
 	assigns := textfile.Where(func(line string) bool {
 		name, _ := parseAssignment(line)
 		return name == key
 	})
-	return textfile.Part{Path: ownSysctlFile, Select: assigns, Disposable: true}, textfile.Part{Path: lastSysctlFile, Select: assigns, Complete: true}
+	return textfile.Part{Path: ownSysctlFile, Select: assigns, Disposable: true},
+		textfile.Part{Path: lastSysctlFile, Select: assigns, Complete: true}
 }
 
 func singleSpaced(text string) string { return strings.Join(strings.Fields(text), " ") }
 
-// sameValue compares values as the kernel reads them: numbers have any base, and writing a few of several leaves the others.
+// sameValue compares values as the kernel reads them: numbers have any base, and writing a few of several leaves the
+// others.
 func sameValue(wanted, observed string) bool {
 	w := strings.Fields(wanted)
 	o := strings.Fields(observed)
-	return slices.Equal(w, o) || (len(w) > 0 && len(w) <= len(o) && slices.EqualFunc(w, o[:len(w)], func(a, b string) bool {
-		number, err := strconv.ParseInt(a, 0, 64)
-		return err == nil && strconv.FormatInt(number, 10) == b
-	}))
+	return slices.Equal(w, o) ||
+		(len(w) > 0 && len(w) <= len(o) && slices.EqualFunc(w, o[:len(w)], func(a, b string) bool {
+			number, err := strconv.ParseInt(a, 0, 64)
+			return err == nil && strconv.FormatInt(number, 10) == b
+		}))
 }
 
 func (k sysctl) Parts(_ context.Context, id string, _ *collection.Sysctl) ([]textfile.Part, error) {
@@ -79,7 +83,8 @@ func (k sysctl) Revert(ctx context.Context, id, state string, restoreFiles func(
 		return err
 	}
 	err = os.WriteFile(sysctlPath(id), []byte(state), 0)
-	if errors.Is(err, syscall.EINVAL) || errors.Is(err, syscall.EPERM) { // only a boot resets kernel.modules_disabled and the like
+	// Only a boot resets kernel.modules_disabled and the like.
+	if errors.Is(err, syscall.EINVAL) || errors.Is(err, syscall.EPERM) {
 		return nil
 	}
 	return err
@@ -110,20 +115,25 @@ func (k sysctl) Plan(ctx context.Context, id string, a *collection.Sysctl) (reso
 	case file != "":
 		reason = file + " sets another value at boot: remove its line there, for example with the collection lines"
 	case a.Ensure != resource.Absent && trueByDefault(a.Apply) && isWriteOnly(id):
-		reason = id + " is write-only, so it is an action and has no value to compare: write it in a handler, or set apply to false"
+		reason = id +
+			" is write-only, so it is an action and has no value to compare: write it in a handler, or set apply to false"
 	default:
 		return k.plan(ctx, id, a)
 	}
 	return textfile.Ineffective(reason), func() error { return errors.New(reason) }, nil
 }
 
-func (k sysctl) plan(ctx context.Context, id string, a *collection.Sysctl) (d resource.Diff, apply func() error, err error) {
+func (k sysctl) plan(
+	ctx context.Context, id string, a *collection.Sysctl,
+) (d resource.Diff, apply func() error, err error) {
 	own, last := sysctlParts(id)
 	ownLines, ownErr := k.Lines(own)
 	lastLines, lastErr := k.Lines(last)
 	live, err := k.Current(ctx, id)
 	if err = cmp.Or(ownErr, lastErr, err); err != nil || a.Ensure == resource.Absent {
-		return textfile.Presence(a.Ensure, len(ownLines)+len(lastLines) > 0), func() error { return cmp.Or(k.Set(ctx, own), k.Set(ctx, last)) }, err
+		return textfile.Presence(a.Ensure, len(ownLines)+len(lastLines) > 0), func() error {
+			return cmp.Or(k.Set(ctx, own), k.Set(ctx, last))
+		}, err
 	}
 	value := strings.TrimSpace(*a.Value)
 	persist := trueByDefault(a.Persist)

@@ -24,8 +24,8 @@ func parseAssignment(line string) (key, value string) {
 	return (&collection.Sysctl{Key: strings.TrimPrefix(strings.TrimSpace(name), "-")}).ID(""), value
 }
 
-// listOtherSysctlFiles returns the files that the boot reads and the agent does not edit, in their order, as far as their names
-// sort after a string.
+// listOtherSysctlFiles returns the files that the boot reads and the agent does not edit, in their order, as far as
+// their names sort after a string.
 func listOtherSysctlFiles(after string) (names []string, err error) {
 	byBase := map[string]string{}
 	for _, dir := range slices.Backward(sysctlDirs()) {
@@ -51,8 +51,8 @@ func listOtherSysctlFiles(after string) (names []string, err error) {
 	return names, nil
 }
 
-// findOverride returns the file that defeats a description at boot, or "". For an absent key that is any file that sets it, also by a
-// pattern. For a value it is one that is read after the agent's.
+// findOverride returns the file that defeats a description at boot, or "". For an absent key that is any file that sets
+// it, also by a pattern. For a value it is one that is read after the agent's.
 func findOverride(id string, a *collection.Sysctl) (file string, err error) {
 	after := path.Base(ownSysctlFile)
 	if a.Ensure == "absent" {

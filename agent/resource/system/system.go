@@ -1,5 +1,5 @@
-// Package system has the collections for settings of the whole machine: sudoers, cron, timers, sysctl, mounts, hostname, timezone and
-// certificates.
+// Package system has the collections for settings of the whole machine: sudoers, cron, timers, sysctl, mounts,
+// hostname, timezone and certificates.
 package system
 
 import (
@@ -21,14 +21,36 @@ import (
 func New(e *textfile.Editor, units resource.Watcher) []resource.Collection {
 	m := machine{e}
 	return []resource.Collection{
-		textfile.New(e, sudoers{m}, textfile.Options{Name: "sudoers", Access: true, WholeMachine: true, Triggers: sudoersTriggers}),
+		textfile.New(e, sudoers{m}, textfile.Options{
+			Name:         "sudoers",
+			Access:       true,
+			WholeMachine: true,
+			Triggers:     sudoersTriggers,
+		}),
 		cronCollection{textfile.New(e, cron{m}, textfile.Options{Name: "cron", WholeMachine: true, Triggers: cronTriggers})},
-		timerCollection{textfile.New(e, timers{m, units}, textfile.Options{Name: "timers", WholeMachine: true, Triggers: timerTriggers}), m},
-		textfile.New(e, sysctl{m}, textfile.Options{Name: "sysctl", WholeMachine: true, Permanent: true, Triggers: sysctlTriggers}),
-		mountCollection{textfile.New(e, mounts{m}, textfile.Options{Name: "mounts", WholeMachine: true, Triggers: mountTriggers})},
+		timerCollection{
+			textfile.New(e, timers{m, units}, textfile.Options{Name: "timers", WholeMachine: true, Triggers: timerTriggers}),
+			m,
+		},
+		textfile.New(e, sysctl{m}, textfile.Options{
+			Name:         "sysctl",
+			WholeMachine: true,
+			Permanent:    true,
+			Triggers:     sysctlTriggers,
+		}),
+		mountCollection{textfile.New(e, mounts{m}, textfile.Options{
+			Name:         "mounts",
+			WholeMachine: true,
+			Triggers:     mountTriggers,
+		})},
 		textfile.New(e, hostname{m}, textfile.Options{Name: "hostname", WholeMachine: true, Permanent: true}),
 		textfile.New(e, timezone{m}, textfile.Options{Name: "timezone", WholeMachine: true, Permanent: true}),
-		certificateCollection{textfile.New(e, certificates{m}, textfile.Options{Name: "certificates", Access: true, WholeMachine: true, Triggers: trustTriggers})},
+		certificateCollection{textfile.New(e, certificates{m}, textfile.Options{
+			Name:         "certificates",
+			Access:       true,
+			WholeMachine: true,
+			Triggers:     trustTriggers,
+		})},
 	}
 }
 
@@ -104,7 +126,8 @@ func ignoreMissing(err error) error {
 	return err
 }
 
-// fileName returns a name that sudo, cron and systemd accept. One that had to be changed gets a digest, which keeps it unique.
+// fileName returns a name that sudo, cron and systemd accept. One that had to be changed gets a digest, which keeps it
+// unique.
 func fileName(name string) string {
 	safe := strings.Map(func(r rune) rune {
 		if (r >= 'a' && r <= 'z') || (r >= 'A' && r <= 'Z') || (r >= '0' && r <= '9') || r == '-' {

@@ -68,7 +68,8 @@ func unquoteWords(text string) (words []string) {
 	return words
 }
 
-// timerFiles returns the contents of timerParts. The description of the timer has a digest, which shows the version that systemd has loaded.
+// timerFiles returns the contents of timerParts. The description of the timer has a digest, which shows the version
+// that systemd has loaded.
 func timerFiles(id string, a *collection.Timer) (files []textfile.File, description string) {
 	var command []string
 	for _, word := range a.Command {
@@ -81,12 +82,16 @@ func timerFiles(id string, a *collection.Timer) (files []textfile.File, descript
 	}
 	service := fmt.Sprintf("[Service]\nType=oneshot\nUser=%s\nEnvironmentFile=%s\nExecStart=%s\n",
 		cmp.Or(a.User, "root"), timerParts(id)[environmentFile].Path, strings.Join(command, " "))
-	timer := fmt.Sprintf("[Timer]\nUnit=%s\nOnCalendar=%s\nPersistent=%t\nAccuracySec=1s\n\n[Install]\nWantedBy=timers.target\n",
+	timer := fmt.Sprintf(
+		"[Timer]\nUnit=%s\nOnCalendar=%s\nPersistent=%t\nAccuracySec=1s\n\n[Install]\nWantedBy=timers.target\n",
 		serviceUnit(id), a.Calendar, a.Persistent)
 	description = fmt.Sprintf("%s (version %.4x)", fileName(id), sha256.Sum256([]byte(service+timer)))
 	unit := header + "[Unit]\nDescription=" + description + "\n\n"
 	files = []textfile.File{
-		serviceFile: rootFile(unit+service, 0o644), timerFile: rootFile(unit+timer, 0o644), environmentFile: rootFile(environment, 0o600), bootLink: {},
+		serviceFile:     rootFile(unit+service, 0o644),
+		timerFile:       rootFile(unit+timer, 0o644),
+		environmentFile: rootFile(environment, 0o600),
+		bootLink:        {},
 	}
 	if trueByDefault(a.Enabled) {
 		files[bootLink] = textfile.Link(unitDir + timerUnit(id))
@@ -137,7 +142,9 @@ func (k timers) status(ctx context.Context, id string) (started string, changing
 	if booted, err := exists(systemdDir); !booted {
 		return "", false, err
 	}
-	out, err := k.Run(ctx, sys.Command{Argv: []string{"systemctl", "show", "--property=ActiveState,Description,Job", "--", timerUnit(id)}})
+	out, err := k.Run(ctx, sys.Command{Argv: []string{
+		"systemctl", "show", "--property=ActiveState,Description,Job", "--", timerUnit(id),
+	}})
 	values := assignments(out)
 	if values["ActiveState"] == "" {
 		return "", false, cmp.Or(err, errors.New("systemctl show printed no state"))
@@ -187,7 +194,10 @@ func (k timers) Read(ctx context.Context, id string) (resource.State, error) {
 	link, linkErr := k.Get(timerParts(id)[bootLink])
 	started, err := k.Current(ctx, id)
 	return resource.State{
-		"present": f.Exists, "enabled": link.Exists, "running": started != "", "calendar": assignments(string(f.Data))["OnCalendar"],
+		"present":  f.Exists,
+		"enabled":  link.Exists,
+		"running":  started != "",
+		"calendar": assignments(string(f.Data))["OnCalendar"],
 	}, cmp.Or(fileErr, linkErr, err)
 }
 
@@ -205,7 +215,9 @@ func (k timers) Verify(ctx context.Context, a *collection.Timer) error {
 	return err
 }
 
-func (k timers) Plan(ctx context.Context, id string, a *collection.Timer) (d resource.Diff, apply func() error, err error) {
+func (k timers) Plan(
+	ctx context.Context, id string, a *collection.Timer,
+) (d resource.Diff, apply func() error, err error) {
 	parts := timerParts(id)
 	found := make([]textfile.File, len(parts))
 	for i, p := range parts {
@@ -221,7 +233,8 @@ func (k timers) Plan(ctx context.Context, id string, a *collection.Timer) (d res
 	wanted, description := timerFiles(id, a)
 	if a.Ensure == resource.Absent {
 		clear(wanted)
-		d = textfile.Presence(a.Ensure, started != "" || slices.ContainsFunc(found, func(f textfile.File) bool { return f.Exists }))
+		d = textfile.Presence(a.Ensure, started != "" ||
+			slices.ContainsFunc(found, func(f textfile.File) bool { return f.Exists }))
 	} else {
 		d = compareTimer(id, a, found, started)
 		overrides, err = findOverrides(id)

@@ -42,7 +42,9 @@ func (k timezone) Read(context.Context, string) (resource.State, error) {
 	return resource.State{"present": true, "zone": zoneOf(f)}, err
 }
 
-func (k timezone) Plan(ctx context.Context, _ string, a *collection.Timezone) (d resource.Diff, apply func() error, err error) {
+func (k timezone) Plan(
+	ctx context.Context, _ string, a *collection.Timezone,
+) (d resource.Diff, apply func() error, err error) {
 	f, linkErr := k.Get(textfile.Part{Path: localtime})
 	named, nameErr := k.value(zoneName)
 	rules, err := os.ReadFile(zoneDir + a.Zone)

@@ -21,8 +21,8 @@ type Kind[A collection.Attributes] interface {
 	Parts(ctx context.Context, id string, a A) ([]Part, error)
 	// Read implements resource.Collection.
 	Read(ctx context.Context, id string) (resource.State, error)
-	// Plan returns the difference, and a function that removes it. A missing tool or user is an error of that function only, since an
-	// earlier step may bring it.
+	// Plan returns the difference, and a function that removes it. A missing tool or user is an error of that function
+	// only, since an earlier step may bring it.
 	Plan(ctx context.Context, id string, a A) (resource.Diff, func() error, error)
 }
 
@@ -34,7 +34,8 @@ type Live interface {
 	Revert(ctx context.Context, id, state string, restoreFiles func() error) error
 }
 
-// Verifier is a Kind that can ask a tool about attributes without changing anything. Dry runs and Apply do; Check does not.
+// Verifier is a Kind that can ask a tool about attributes without changing anything. Dry runs and Apply do; Check does
+// not.
 type Verifier[A collection.Attributes] interface {
 	Verify(ctx context.Context, a A) error
 }
@@ -46,14 +47,15 @@ type Options struct {
 	WholeMachine bool
 	// Permanent says that a resource cannot be absent, so that a purge restores it.
 	Permanent bool
-	// Access says that a resource may give access. If an edit drops one that is absent, what it has removed does not return.
+	// Access says that a resource may give access. If an edit drops one that is absent, what it has removed does not
+	// return.
 	Access bool
 	// Triggers, unless it is nil, returns further paths to watch.
 	Triggers func(id string) []string
 }
 
-// Collection implements resource.Collection, Watcher, Previewer and Restorer for a Kind. If the Kind is a resource.Watcher, its events are
-// added to those of the files.
+// Collection implements resource.Collection, Watcher, Previewer and Restorer for a Kind. If the Kind is a
+// resource.Watcher, its events are added to those of the files.
 type Collection[A collection.Attributes] struct {
 	editor  *Editor
 	kind    Kind[A]
@@ -73,7 +75,8 @@ func Presence(ensure string, exists bool) (d resource.Diff) {
 	return d
 }
 
-// Ineffective returns the difference of a resource that does not work as described, for a reason that no attribute expresses.
+// Ineffective returns the difference of a resource that does not work as described, for a reason that no attribute
+// expresses.
 func Ineffective(reason string) resource.Diff {
 	d := Presence(resource.Present, false)
 	d.Context = resource.State{"reason": reason}
@@ -123,8 +126,8 @@ func (c *Collection[A]) Check(ctx context.Context, id string, want json.RawMessa
 	return d, err
 }
 
-// differsBeyond reports whether a description with the observed values would still change the machine. A live value is reported in place
-// of the stored one, so for those kinds only what no attribute expresses counts.
+// differsBeyond reports whether a description with the observed values would still change the machine. A live value is
+// reported in place of the stored one, so for those kinds only what no attribute expresses counts.
 func (c *Collection[A]) differsBeyond(ctx context.Context, id string, want json.RawMessage, d resource.Diff) bool {
 	adopted, err := collection.ParseObject(want)
 	if err != nil || d.Empty() || d.Observed["present"] != nil {
@@ -182,7 +185,8 @@ func (c *Collection[A]) Apply(ctx context.Context, id string, want json.RawMessa
 	return d, nil
 }
 
-// record is a resource as it was found. It is stored as a copy, which the agent renews until the resource's step begins.
+// record is a resource as it was found. It is stored as a copy, which the agent renews until the resource's step
+// begins.
 type record[A collection.Attributes] struct {
 	Want  A                 `json:"want"`
 	Parts map[int]savedPart `json:"parts"`
@@ -197,7 +201,9 @@ func (c *Collection[A]) current(ctx context.Context, id string) (string, error) 
 }
 
 // Record implements resource.Restorer.
-func (c *Collection[A]) Record(ctx context.Context, id string, want json.RawMessage, copies resource.Copies) (o resource.Original, err error) {
+func (c *Collection[A]) Record(
+	ctx context.Context, id string, want json.RawMessage, copies resource.Copies,
+) (o resource.Original, err error) {
 	a, err := c.decode(id, want)
 	if err != nil {
 		return o, err
@@ -308,7 +314,9 @@ type restoration struct {
 	revoked       bool // some of the original does not return
 }
 
-func (c *Collection[A]) planPart(p Part, r record[A], saved savedPart, release resource.Release) (one restoration, err error) {
+func (c *Collection[A]) planPart(
+	p Part, r record[A], saved savedPart, release resource.Release,
+) (one restoration, err error) {
 	one.Part = p
 	one.missing = saved
 	if one.before, err = c.editor.Get(p); err != nil {

@@ -1,5 +1,5 @@
-// Package textfile is the base of collections whose resources are lines in a shared file or small files of their own, and perhaps a live
-// value. An Editor changes such parts, and Collection adds dry runs, watching and restoring.
+// Package textfile is the base of collections whose resources are lines in a shared file or small files of their own,
+// and perhaps a live value. An Editor changes such parts, and Collection adds dry runs, watching and restoring.
 package textfile
 
 import (
@@ -26,9 +26,11 @@ const (
 // Part is some lines of a file, or a whole file. Its functions get lines without their ends.
 type Part struct {
 	Path string
-	// Select returns the ascending indexes of the part's lines. If it is nil, the part is the whole file, and a link is not followed.
+	// Select returns the ascending indexes of the part's lines. If it is nil, the part is the whole file, and a link is
+	// not followed.
 	Select func(lines []string) []int
-	// Place returns where the first line is inserted, and a heading that must be inserted before it. Nil is the end of the file.
+	// Place returns where the first line is inserted, and a heading that must be inserted before it. Nil is the end of the
+	// file.
 	Place func(lines []string) (at int, heading string)
 	// Moves says that Place applies to all added lines, so that an edit can move a line and a restore moves it back.
 	Moves bool
@@ -151,7 +153,11 @@ func (e *Editor) read(p Part) (File, location, error) {
 	if max(opened.Size, int64(len(data))) > maxSize {
 		err = fmt.Errorf("%s is larger than %d MiB, and is not edited", p.Path, maxSize>>20)
 	}
-	return File{Exists: true, Data: data, Attr: sys.Attr{Perm: opened.Perm, UID: int(opened.UID), GID: int(opened.GID)}}, at, err
+	return File{
+		Exists: true,
+		Data:   data,
+		Attr:   sys.Attr{Perm: opened.Perm, UID: int(opened.UID), GID: int(opened.GID)},
+	}, at, err
 }
 
 // Get returns the whole file of a part.
@@ -165,7 +171,8 @@ func (e *Editor) Put(ctx context.Context, p Part, f File) error {
 	return e.update(ctx, p, func(File) (File, error) { return f, nil })
 }
 
-// update replaces a file by what change makes of it. It starts again if another program writes the file during the validation.
+// update replaces a file by what change makes of it. It starts again if another program writes the file during the
+// validation.
 func (e *Editor) update(ctx context.Context, p Part, change func(File) (File, error)) error {
 	select {
 	case e.lock <- struct{}{}:
@@ -221,14 +228,20 @@ func (at location) write(f File, isNew bool) error {
 	return at.m.WriteFile(at.name, f.Data, f.Attr)
 }
 
-// WithCandidate calls use with a hidden file that has a content. The file is beside name, so that relative includes work, unless the
-// directory is missing or other users could replace the file there.
-func (e *Editor) WithCandidate(ctx context.Context, name string, content []byte, use func(ctx context.Context, candidate string) error) error {
+// WithCandidate calls use with a hidden file that has a content. The file is beside name, so that relative includes
+// work, unless the directory is missing or other users could replace the file there.
+func (e *Editor) WithCandidate(
+	ctx context.Context,
+	name string,
+	content []byte,
+	use func(ctx context.Context, candidate string) error,
+) error {
 	dir := path.Dir(name)
 	base := ".muster-check-" + path.Base(name)
 	at := location{e.Machine, path.Join(dir, base)}
 	_, err := e.Machine.Lstat(dir)
-	if err = cmp.Or(err, e.Machine.CheckProtected(dir)); errors.Is(err, sys.ErrUnsafePath) || errors.Is(err, fs.ErrNotExist) {
+	err = cmp.Or(err, e.Machine.CheckProtected(dir))
+	if errors.Is(err, sys.ErrUnsafePath) || errors.Is(err, fs.ErrNotExist) {
 		at = location{e.host, path.Join(e.notes, base)}
 	} else if err != nil {
 		return err
@@ -253,7 +266,8 @@ func (e *Editor) RunValidator(ctx context.Context, command []string, candidate s
 func (e *Editor) Validate(ctx context.Context, command []string, name string, content []byte) error {
 	return e.WithCandidate(ctx, name, content, func(ctx context.Context, candidate string) error {
 		err := e.RunValidator(ctx, command, candidate)
-		if exit, ok := errors.AsType[*resource.ExitError](err); ok && exit.Stderr == "" { // the step would report only the status
+		// The step would report only the status.
+		if exit, ok := errors.AsType[*resource.ExitError](err); ok && exit.Stderr == "" {
 			exit.Stderr = "no output"
 			return fmt.Errorf("%s %w", command[0], exit)
 		}

@@ -137,8 +137,9 @@ func (e *Editor) Lines(p Part) ([]string, error) {
 	return d.pick(p.Select(d.lines)), nil
 }
 
-// Edit replaces the lines of a part by what rewrite returns for them: the first by the first, and so on. An empty or missing one deletes
-// its line, and further ones are inserted. All other bytes of the file stay. A missing file is created if it gets lines.
+// Edit replaces the lines of a part by what rewrite returns for them: the first by the first, and so on. An empty or
+// missing one deletes its line, and further ones are inserted. All other bytes of the file stay. A missing file is
+// created if it gets lines.
 func (e *Editor) Edit(ctx context.Context, p Part, rewrite func(old []string) []string) error {
 	return e.update(ctx, p, func(f File) (File, error) {
 		d, err := parse(p.Path, f.Data)
@@ -171,7 +172,8 @@ func (p Part) withContent(f File, content []byte) File {
 	return f
 }
 
-// Clip makes an observed text fit for a report. A shortened one ends with NUL, so that no collection accepts it as an attribute.
+// Clip makes an observed text fit for a report. A shortened one ends with NUL, so that no collection accepts it as an
+// attribute.
 func Clip(text string) string {
 	const limit = 16 << 10
 	if len(text) > limit {

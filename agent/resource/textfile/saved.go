@@ -74,12 +74,14 @@ func (p Part) restore(f File, s savedPart) (File, error) {
 		return f, nil
 	}
 	indexes = p.withRemainders(d, indexes, original)
-	if placed := d.without(indexes); (len(indexes) != len(original) || moved) && placed.putBack(s.Lines) && len(p.Select(placed.lines)) == len(original) {
+	if placed := d.without(indexes); (len(indexes) != len(original) || moved) && placed.putBack(s.Lines) &&
+		len(p.Select(placed.lines)) == len(original) {
 		d = placed
 	} else {
 		d.replace(p, indexes, original)
 	}
-	if i := slices.Index(d.lines, s.Heading); s.Heading != "" && i >= 0 && (i == len(d.lines)-1 || strings.HasPrefix(d.lines[i+1], "[")) {
+	if i := slices.Index(d.lines, s.Heading); s.Heading != "" && i >= 0 &&
+		(i == len(d.lines)-1 || strings.HasPrefix(d.lines[i+1], "[")) {
 		d = d.without([]int{i})
 	}
 	if last := len(d.lines) - 1; last >= 0 && checksum(d.lines[last]) == s.Unterminated {
@@ -94,8 +96,8 @@ func isRepetition(lines, original []string) bool {
 	return len(lines) >= len(original) && slices.Equal(slices.Compact(lines), slices.Compact(slices.Clone(original)))
 }
 
-// withRemainders takes the part off new lines that it shares with others. It returns the indexes of the part's other lines, and of what
-// edits have left of the original ones.
+// withRemainders takes the part off new lines that it shares with others. It returns the indexes of the part's other
+// lines, and of what edits have left of the original ones.
 func (p Part) withRemainders(d *document, indexes []int, original []string) []int {
 	if p.Remainder == nil {
 		return indexes
@@ -117,7 +119,8 @@ func (p Part) withRemainders(d *document, indexes []int, original []string) []in
 	return slices.Compact(indexes)
 }
 
-// putBack inserts lines after those that they followed, and reports whether all of these still exist. If not, d is invalid.
+// putBack inserts lines after those that they followed, and reports whether all of these still exist. If not, d is
+// invalid.
 func (d *document) putBack(lines []savedLine) bool {
 	limit := len(d.lines)
 	d.lines = append(d.lines, make([]string, len(lines))...)

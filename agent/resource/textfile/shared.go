@@ -20,7 +20,8 @@ const (
 // shared reports whether other programs write the file of a part, too.
 func (p Part) shared() bool { return p.Select != nil && !p.Private }
 
-// checkClosed returns an error while a program is writing the file of a part: what it writes after an edit would be lost.
+// checkClosed returns an error while a program is writing the file of a part: what it writes after an edit would be
+// lost.
 func (e *Editor) checkClosed(p Part) (open bool, _ error) {
 	if !p.shared() {
 		return false, nil
@@ -56,9 +57,11 @@ func (e *Editor) waitUntilClosed(ctx context.Context, p Part) error {
 	}
 }
 
-// CheckCorrection implements resource.Corrector. A shared file that the agent has found is not created: it would lack all other lines, and
-// the mode that protected them.
-func (c *Collection[A]) CheckCorrection(ctx context.Context, id string, found resource.Original, copies resource.Copies) error {
+// CheckCorrection implements resource.Corrector. A shared file that the agent has found is not created: it would lack
+// all other lines, and the mode that protected them.
+func (c *Collection[A]) CheckCorrection(
+	ctx context.Context, id string, found resource.Original, copies resource.Copies,
+) error {
 	r, err := c.load(resource.Release{History: resource.History{Original: found}, Copies: copies})
 	if err != nil {
 		return err
@@ -71,8 +74,10 @@ func (c *Collection[A]) CheckCorrection(ctx context.Context, id string, found re
 		if open, err := c.editor.checkClosed(p); open {
 			return err
 		}
-		if _, info, err := c.editor.locate(p); err == nil && info == nil && p.shared() && r.Parts[i].File.Exists && !p.Disposable && !p.Complete {
-			return fmt.Errorf("%s is missing, and the agent has not created it: restore the file, or reapply to create it with only the described lines", p.Path)
+		if _, info, err := c.editor.locate(p); err == nil && info == nil && p.shared() &&
+			r.Parts[i].File.Exists && !p.Disposable && !p.Complete {
+			return fmt.Errorf("%s is missing, and the agent has not created it: "+
+				"restore the file, or reapply to create it with only the described lines", p.Path)
 		}
 	}
 	return nil
@@ -89,7 +94,8 @@ func (c *Collection[A]) Paths(ctx context.Context, id string) (names []string) {
 	return names
 }
 
-// withoutRevoked returns the saved part without what is gone from the file now. A line that has another form now keeps it.
+// withoutRevoked returns the saved part without what is gone from the file now. A line that has another form now keeps
+// it.
 func (p Part) withoutRevoked(f File, s savedPart) (savedPart, error) {
 	if p.Select == nil && !f.Exists {
 		return savedPart{}, nil
@@ -121,7 +127,8 @@ func (p Part) withoutRevoked(f File, s savedPart) (savedPart, error) {
 	return s, nil
 }
 
-// created is a note about a shared file: what released resources had added to it and others still need. It goes with the last of them.
+// created is a note about a shared file: what released resources had added to it and others still need. It goes with
+// the last of them.
 type created struct {
 	File     bool     `json:"file,omitempty"`
 	Headings []string `json:"headings,omitempty"`

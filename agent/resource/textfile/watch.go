@@ -27,7 +27,8 @@ func (c *Collection[A]) Watch(ctx context.Context, ids []string, changed func(id
 	return errors.Join(err, <-result)
 }
 
-// watchFiles starts again whenever a resource has moved to another file, because a link or a home directory was changed.
+// watchFiles starts again whenever a resource has moved to another file, because a link or a home directory was
+// changed.
 func (c *Collection[A]) watchFiles(ctx context.Context, ids []string, changed func(id string)) error {
 	for restarted := false; ; restarted = true {
 		byPath := map[string][]string{}
@@ -48,7 +49,9 @@ func (c *Collection[A]) watchFiles(ctx context.Context, ids []string, changed fu
 			}
 		}
 		begun := func() { follow(ids, restarted) } // what changed until now has caused no event
-		err := c.editor.Machine.WatchAndNotify(round, slices.Collect(maps.Keys(byPath)), begun, func(name string) { follow(byPath[name], true) })
+		err := c.editor.Machine.WatchAndNotify(round, slices.Collect(maps.Keys(byPath)), begun, func(name string) {
+			follow(byPath[name], true)
+		})
 		restart()
 		if err != nil || ctx.Err() != nil {
 			return err
@@ -56,7 +59,8 @@ func (c *Collection[A]) watchFiles(ctx context.Context, ids []string, changed fu
 	}
 }
 
-// paths returns the files of a resource and the targets of their links, as far as they can be found. Check reports the errors.
+// paths returns the files of a resource and the targets of their links, as far as they can be found. Check reports the
+// errors.
 func (c *Collection[A]) paths(ctx context.Context, id string) (names []string) {
 	if c.options.Triggers != nil {
 		names = c.options.Triggers(id)

@@ -87,8 +87,8 @@ func (b busyBox) prepareHome(p plan, home string) (bool, error) {
 	return true, b.sys.MkdirAll(path.Dir(home))
 }
 
-// primaryGroup returns the group of a new user, or "" if adduser creates it. adduser does not do so for a system user, nor if a
-// group has the user's number.
+// primaryGroup returns the group of a new user, or "" if adduser creates it. adduser does not do so for a system user,
+// nor if a group has the user's number.
 func (b busyBox) primaryGroup(ctx context.Context, id string, p plan) (string, error) {
 	all, err := b.sys.Groups()
 	if err != nil {
@@ -129,7 +129,10 @@ func (b busyBox) setGroups(ctx context.Context, id string, groups []string) erro
 }
 
 func (b busyBox) modify(ctx context.Context, id string, p plan, _ sys.User, d resource.Diff) error {
-	differs := func(key string) bool { _, ok := d.Expected[key]; return ok }
+	differs := func(key string) bool {
+		_, ok := d.Expected[key]
+		return ok
+	}
 	if slices.ContainsFunc([]string{"uid", "group", "dir", "shell", "gecos"}, differs) {
 		return accounts.NeedsShadow("change the uid, primary group, home, shell or gecos of an existing user")
 	}

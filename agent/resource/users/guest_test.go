@@ -55,10 +55,12 @@ func TestShadowTools(t *testing.T) {
 		}
 	}
 	resourcetest.Run(t, c, resourcetest.Case{
-		ID:     "alice",
-		Want:   `{"uid":4321,"group":"staff2","groups":["extra","games"],"home":"/srv/alice","shell":"/bin/sh","gecos":"Alice A.","passwordHash":"` + hash1 + `"}`,
-		Other:  `{"uid":4322,"group":"extra","groups":["games"],"home":"/srv/al","shell":"/bin/bash","gecos":"Al","passwordHash":"` + hash2 + `"}`,
-		Absent: `{"ensure":"absent"}`, Snapshot: snapshot, Slow: true,
+		ID:       "alice",
+		Want:     `{"uid":4321,"group":"staff2","groups":["extra","games"],"home":"/srv/alice","shell":"/bin/sh","gecos":"Alice A.","passwordHash":"` + hash1 + `"}`,
+		Other:    `{"uid":4322,"group":"extra","groups":["games"],"home":"/srv/al","shell":"/bin/bash","gecos":"Al","passwordHash":"` + hash2 + `"}`,
+		Absent:   `{"ensure":"absent"}`,
+		Snapshot: snapshot,
+		Slow:     true,
 	})
 	if _, err := os.Stat("/srv/alice"); err != nil {
 		t.Errorf("the home is gone with the account: %v", err)
@@ -86,7 +88,8 @@ func TestShadowTools(t *testing.T) {
 	})
 	t.Run("a uid that is taken", func(t *testing.T) {
 		before := snapshot(t)
-		if _, err := c.Apply(t.Context(), "bob", json.RawMessage(`{"uid":0}`)); err == nil || !strings.Contains(err.Error(), "UID 0 is not unique") {
+		if _, err := c.Apply(t.Context(), "bob", json.RawMessage(`{"uid":0}`)); err == nil ||
+			!strings.Contains(err.Error(), "UID 0 is not unique") {
 			t.Errorf("Apply = %v", err)
 		}
 		if snapshot(t) != before {
@@ -123,7 +126,8 @@ func locksUserWithProcess(t *testing.T, c *users.Collection, m *sys.Machine) {
 		t.Fatal("the user cannot log in")
 	}
 	for _, name := range []string{"busy", "root"} {
-		if _, err := c.Apply(ctx, name, absent); err == nil || strings.Contains(err.Error(), "is locked") != (name == "busy") {
+		if _, err := c.Apply(ctx, name, absent); err == nil ||
+			strings.Contains(err.Error(), "is locked") != (name == "busy") {
 			t.Errorf("Apply(%s) = %v", name, err)
 		}
 	}
@@ -160,7 +164,8 @@ func waitsForLock(t *testing.T) {
 	if err = errors.Join(err, os.WriteFile(lock, []byte("1"), 0o600)); err != nil {
 		t.Fatal(err)
 	}
-	if _, err := users.New(m, users.Options{}).Apply(t.Context(), "patient", json.RawMessage(`{"createHome":false}`)); err != nil || attempts != 4 {
+	if _, err := users.New(m, users.Options{}).Apply(t.Context(), "patient",
+		json.RawMessage(`{"createHome":false}`)); err != nil || attempts != 4 {
 		t.Errorf("Apply = %v after %d attempts", err, attempts)
 	}
 }

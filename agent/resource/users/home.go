@@ -23,13 +23,14 @@ func (p plan) managesHome() bool {
 // checkHome refuses a home that a user could redirect, since useradd and usermod follow all links.
 func (c *Collection) checkHome(home string) error {
 	if err := c.sys.CheckProtected(path.Dir(home)); err != nil {
-		return fmt.Errorf("the home %s is not created or moved: %w; set createHome to false and declare the directory", home, err)
+		return fmt.Errorf("the home %s is not created or moved: %w; set createHome to false and declare the directory",
+			home, err)
 	}
 	return nil
 }
 
-// changeHome runs usermod, which sets another home. The old directory is moved there. If it does not exist, or is not only this
-// account's, a new one is created. A directory that already exists at the new place is used as it is.
+// changeHome runs usermod, which sets another home. The old directory is moved there. If it does not exist, or is not
+// only this account's, a new one is created. A directory that already exists at the new place is used as it is.
 func (c *Collection) changeHome(ctx context.Context, id, home string, old sys.User, usermod []string) error {
 	if _, err := c.sys.Lstat(home); !errors.Is(err, fs.ErrNotExist) {
 		if err != nil {
@@ -63,8 +64,8 @@ func (c *Collection) changeHome(ctx context.Context, id, home string, old sys.Us
 	return nil
 }
 
-// ownsHome reports whether the home of an account can be moved to another place: it is a directory of that user, and no other account
-// has its home there. The homes of many system accounts are directories such as /usr/sbin.
+// ownsHome reports whether the home of an account can be moved to another place: it is a directory of that user, and no
+// other account has its home there. The homes of many system accounts are directories such as /usr/sbin.
 func (c *Collection) ownsHome(u sys.User, to string) (bool, error) {
 	if u.UID == 0 || sys.CheckPath(u.Home) != nil || strings.HasPrefix(to, u.Home+"/") {
 		return false, nil

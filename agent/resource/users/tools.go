@@ -68,7 +68,11 @@ func (p plan) common() []string {
 	if len(p.groups) > 0 {
 		argv = append(argv, "--groups", strings.Join(p.groups, ","))
 	}
-	for _, a := range []struct{ flag, value string }{{"--home-dir", p.Home}, {"--shell", p.Shell}, {"--comment", p.Gecos}} {
+	for _, a := range []struct{ flag, value string }{
+		{"--home-dir", p.Home},
+		{"--shell", p.Shell},
+		{"--comment", p.Gecos},
+	} {
 		if a.value != "" {
 			argv = append(argv, a.flag, a.value)
 		}
@@ -77,7 +81,10 @@ func (p plan) common() []string {
 }
 
 func (c shadow) modify(ctx context.Context, id string, p plan, old sys.User, d resource.Diff) error {
-	differs := func(key string) bool { _, ok := d.Expected[key]; return ok }
+	differs := func(key string) bool {
+		_, ok := d.Expected[key]
+		return ok
+	}
 	argv := []string{"usermod"}
 	for _, a := range []struct{ key, flag, value string }{
 		{"group", "--gid", strconv.Itoa(p.gid)},

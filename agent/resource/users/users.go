@@ -128,7 +128,8 @@ func parse(id string, raw json.RawMessage) (Want, error) {
 		}
 	}
 	if w.PasswordHash != "" && !hashForm.MatchString(w.PasswordHash) {
-		return w, errors.New(`passwordHash is not a hash in the form of crypt(5), such as "$y$..." or "$6$..."; a plain password is not accepted`)
+		return w, errors.New(
+			`passwordHash is not a hash in the form of crypt(5), such as "$y$..." or "$6$..."; a plain password is not accepted`)
 	}
 	return w, nil
 }
@@ -194,8 +195,17 @@ func (c *Collection) Read(ctx context.Context, id string) (resource.State, error
 	if !o.exists {
 		return resource.State{"present": false, "name": id}, nil
 	}
-	return resource.State{"present": true, "name": id, "uid": o.user.UID, "gid": o.user.GID, "group": o.group,
-		"groups": o.groups, "dir": o.user.Home, "shell": o.user.Shell, "gecos": o.user.Gecos}, nil
+	return resource.State{
+		"present": true,
+		"name":    id,
+		"uid":     o.user.UID,
+		"gid":     o.user.GID,
+		"group":   o.group,
+		"groups":  o.groups,
+		"dir":     o.user.Home,
+		"shell":   o.user.Shell,
+		"gecos":   o.user.Gecos,
+	}, nil
 }
 
 type observed struct {
@@ -242,7 +252,12 @@ func (c *Collection) Check(ctx context.Context, id string, raw json.RawMessage) 
 		return d, fmt.Errorf("user %s: %w", id, err)
 	}
 	if o.exists && !d.Empty() { // the contract shows these even if they are not stated
-		d.Context = resource.State{"dir": o.user.Home, "shell": o.user.Shell, "gecos": o.user.Gecos, "groups": append([]string{}, o.groups...)}
+		d.Context = resource.State{
+			"dir":    o.user.Home,
+			"shell":  o.user.Shell,
+			"gecos":  o.user.Gecos,
+			"groups": append([]string{}, o.groups...),
+		}
 	}
 	return d, nil
 }
@@ -266,7 +281,9 @@ func (c *Collection) compare(id string, p plan) (resource.Diff, observed, error)
 		d.Add("group", p.Group, o.group)
 	}
 	// A member entry in the primary group has no effect.
-	others := slices.DeleteFunc(slices.Clone(o.groups), func(g string) bool { return g == o.group && !slices.Contains(p.groups, g) })
+	others := slices.DeleteFunc(slices.Clone(o.groups), func(g string) bool {
+		return g == o.group && !slices.Contains(p.groups, g)
+	})
 	if len(p.groups) > 0 && !slices.Equal(p.groups, others) {
 		d.Add("groups", p.groups, o.groups)
 	}
@@ -333,8 +350,8 @@ func (c *Collection) apply(ctx context.Context, id string, raw json.RawMessage, 
 // expired is the expiry of a locked account. Unlike a locked password, it also refuses SSH keys.
 const expired = "1"
 
-// lockInstead locks an account whose removal has failed, and adds the result to that error. A user could otherwise keep access by keeping
-// a process.
+// lockInstead locks an account whose removal has failed, and adds the result to that error. A user could otherwise keep
+// access by keeping a process.
 func (c *Collection) lockInstead(ctx context.Context, t tools, id string, failure error) error {
 	day, err := c.sys.AccountExpiry(id)
 	if err == nil && day != expired {
@@ -343,7 +360,8 @@ func (c *Collection) lockInstead(ctx context.Context, t tools, id string, failur
 	if err != nil {
 		return fmt.Errorf("%w; the account could not be locked either: %w", failure, err)
 	}
-	return fmt.Errorf("%w; the account is locked, but its processes still run: end them and retry, or unlock it with usermod --expiredate '' %s", failure, id)
+	return fmt.Errorf("%w; the account is locked, but its processes still run: "+
+		"end them and retry, or unlock it with usermod --expiredate '' %s", failure, id)
 }
 
 // accountFiles returns the files that the tools replace.

@@ -28,7 +28,11 @@ func (machine) Users() ([]sys.User, error) {
 	return []sys.User{{Name: "web", UID: 33, GID: 33, Home: "/var/www", Shell: "/bin/sh", Gecos: "Web"}}, nil
 }
 func (machine) Groups() ([]sys.Group, error) {
-	return []sys.Group{{Name: "www", GID: 33, Members: []string{"web"}}, {Name: "b", GID: 2, Members: []string{"web"}}, {Name: "a", GID: 1, Members: []string{"x", "web"}}}, nil
+	return []sys.Group{
+		{Name: "www", GID: 33, Members: []string{"web"}},
+		{Name: "b", GID: 2, Members: []string{"web"}},
+		{Name: "a", GID: 1, Members: []string{"x", "web"}},
+	}, nil
 }
 func (m machine) LookupGroup(_ context.Context, name string) (sys.Group, bool, error) {
 	all, _ := m.Groups()
@@ -55,8 +59,10 @@ func TestCheckComparesStatedAttributes(t *testing.T) {
 		`{}`:         "",
 		`{"uid":33}`: "", `{"uid":-1}`: "", `{"uid":34}`: "uid",
 		`{"group":"www"}`: "", `{"group":""}`: "", `{"group":"a"}`: "group",
-		`{"groups":["b","a"]}`: "", `{"groups":"a, b"}`: "", `{"groups":["a","b","www"]}`: "", `{"groups":[]}`: "", `{"groups":["a"]}`: "groups",
-		`{"home":"/var/www","shell":"/bin/sh","gecos":"Web"}`: "", `{"home":"/x"}`: "dir", `{"shell":"/x"}`: "shell", `{"gecos":"x"}`: "gecos",
+		`{"groups":["b","a"]}`: "", `{"groups":"a, b"}`: "", `{"groups":["a","b","www"]}`: "",
+		`{"groups":[]}`: "", `{"groups":["a"]}`: "groups",
+		`{"home":"/var/www","shell":"/bin/sh","gecos":"Web"}`: "", `{"home":"/x"}`: "dir",
+		`{"shell":"/x"}`: "shell", `{"gecos":"x"}`: "gecos",
 		`{"passwordHash":"$6$a$b"}`: "", `{"passwordHash":"$6$a$c"}`: "passwordHash",
 		`{"system":true,"createHome":true}`: "", `{"ensure":"absent"}`: "present",
 	} {

@@ -19,9 +19,11 @@ type ApplyOptions struct {
 	Before  func(d *Difference) // called before each difference is applied
 }
 
-// Apply applies the differences in order, and returns how many were applied. It stops at the first error, which names the object.
-// Run Compare again to get the remaining differences.
-func Apply(ctx context.Context, c *client.Client, org string, all []Difference, how ApplyOptions) (done int, err error) {
+// Apply applies the differences in order, and returns how many were applied. It stops at the first error, which names
+// the object. Run Compare again to get the remaining differences.
+func Apply(
+	ctx context.Context, c *client.Client, org string, all []Difference, how ApplyOptions,
+) (done int, err error) {
 	for i := range all {
 		d := &all[i]
 		if d.Extra() && !how.Prune {
@@ -71,23 +73,27 @@ func (a *applier) apply(ctx context.Context) error {
 	return a.call(ctx, op, nil)
 }
 
-// checkUnchanged returns an error if the object has changed since it was compared. It stores the object's tag for the write.
+// checkUnchanged returns an error if the object has changed since it was compared. It stores the object's tag for the
+// write.
 func (a *applier) checkUnchanged(ctx context.Context) error {
 	old := a.d.server
-	if old == nil || a.trial != nil || (a.d.Action == Delete && (old.Type.Name == "hostgroup" || old.Type.Name == "orchestration")) {
+	if old == nil || a.trial != nil ||
+		(a.d.Action == Delete && (old.Type.Name == "hostgroup" || old.Type.Name == "orchestration")) {
 		return nil // creating fails if the name is taken
 	}
 	now := newObject(old.Type, old.owner, old.name)
 	f := &fetcher{c: a.c, org: a.org, how: FetchOptions{Secrets: old.clear}, slots: make(chan struct{}, 1)}
 	err := f.show(ctx, now)
 	if model.CodeOf(err) == model.NotFound {
-		return model.Errorf(model.Conflict, "it was deleted on the server after the comparison, so it was not changed: see muster diff, and apply again")
+		return model.Errorf(model.Conflict,
+			"it was deleted on the server after the comparison, so it was not changed: see muster diff, and apply again")
 	}
 	if err != nil {
 		return err
 	}
 	if len(fields(now, old)) > 0 || len(fields(old, now)) > 0 {
-		return model.Errorf(model.Conflict, "it was changed on the server after the comparison, so it was not changed here: see muster diff, merge the changes, and apply again")
+		return model.Errorf(model.Conflict, "it was changed on the server after the comparison, "+
+			"so it was not changed here: see muster diff, merge the changes, and apply again")
 	}
 	a.tag = now.tag
 	return nil
@@ -137,7 +143,8 @@ func (a *applier) create(ctx context.Context, o *Object) error {
 	if o.Type.Single {
 		verb = ".set"
 	}
-	if err := a.call(ctx, o.op(o.Type.Route+verb, a.org), o.withInlineContents(o.newDoc(a.org))); err != nil || a.trial != nil {
+	if err := a.call(ctx, o.op(o.Type.Route+verb, a.org), o.withInlineContents(o.newDoc(a.org))); err != nil ||
+		a.trial != nil {
 		return err
 	}
 	for _, name := range slices.Sorted(maps.Keys(o.Contents)) {
@@ -151,8 +158,8 @@ func (a *applier) create(ctx context.Context, o *Object) error {
 	return a.uploadTrees(ctx)
 }
 
-// newDoc returns the document for creating an object. It leaves out fields that the server sets, fields that are separate files
-// in the layout, and secrets with unknown values.
+// newDoc returns the document for creating an object. It leaves out fields that the server sets, fields that are
+// separate files in the layout, and secrets with unknown values.
 func (o *Object) newDoc(org string) *ordered.Object {
 	out := ordered.New()
 	for _, key := range o.Doc.Keys() {
@@ -176,7 +183,8 @@ func (o *Object) newDoc(org string) *ordered.Object {
 	return out
 }
 
-// withOrigin adds the id and version of an exported setting. Without them the server refuses a value beside hosts or sealed.
+// withOrigin adds the id and version of an exported setting. Without them the server refuses a value beside hosts or
+// sealed.
 func withOrigin(setting, exported *ordered.Object) *ordered.Object {
 	for _, key := range []string{"uuid", "version"} {
 		if exported.Has(key) {
@@ -186,8 +194,8 @@ func withOrigin(setting, exported *ordered.Object) *ordered.Object {
 	return setting
 }
 
-// update updates an object: first the files and parameters that its document may refer to, then the document, the settings and
-// the contents. Deletions follow, and last the trees, which may take the paths of deleted files.
+// update updates an object: first the files and parameters that its document may refer to, then the document, the
+// settings and the contents. Deletions follow, and last the trees, which may take the paths of deleted files.
 func (a *applier) update(ctx context.Context) error {
 	o := a.d.local
 	if o.Type.Single && o.name != a.d.server.name { // another platform or distribution, with its settings

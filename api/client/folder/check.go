@@ -12,8 +12,8 @@ import (
 	"github.com/muster-hq/muster/fsm/model/ordered"
 )
 
-// Check returns a warning for each part of a folder that Apply ignores. server is nil if the organization does not exist. The error
-// is Invalid if the folder contradicts itself.
+// Check returns a warning for each part of a folder that Apply ignores. server is nil if the organization does not
+// exist. The error is Invalid if the folder contradicts itself.
 func Check(local, server *Tree) (warnings []string, err error) {
 	warnings = local.ignoredFiles()
 	have := server.objectsByPath()
@@ -88,11 +88,14 @@ func names(v any) (all []string) {
 	return all
 }
 
-// ignoredParts returns a warning for each field and file of an object that says something which Apply does not make true.
+// ignoredParts returns a warning for each field and file of an object that says something which Apply does not make
+// true.
 func (o *Object) ignoredParts(server *ordered.Object) (warnings []string) {
 	for at := o.owner; at != nil; at = at.owner {
-		if v := o.Doc.Get(at.Type.Name); at.owner != nil && !isEmpty(v) && v != at.name && slices.Contains(o.Type.Computed, at.Type.Name) {
-			warnings = append(warnings, fmt.Sprintf("%s: %q is ignored: the folder says that it is %q", o.file, at.Type.Name, at.name))
+		if v := o.Doc.Get(at.Type.Name); at.owner != nil && !isEmpty(v) && v != at.name &&
+			slices.Contains(o.Type.Computed, at.Type.Name) {
+			warnings = append(warnings,
+				fmt.Sprintf("%s: %q is ignored: the folder says that it is %q", o.file, at.Type.Name, at.name))
 		}
 	}
 	if o.Doc.Has("locked") && !matches(server.Get("locked"), o.Doc.Get("locked")) {
@@ -100,7 +103,8 @@ func (o *Object) ignoredParts(server *ordered.Object) (warnings []string) {
 	}
 	for _, name := range []string{archive.GroupsFile, archive.QuotaFile} {
 		if o.Contents[name] != nil {
-			warnings = append(warnings, strings.TrimPrefix(o.home+"/", "/")+name+" is ignored: only muster organization import reads it")
+			warnings = append(warnings,
+				strings.TrimPrefix(o.home+"/", "/")+name+" is ignored: only muster organization import reads it")
 		}
 	}
 	return warnings
@@ -139,8 +143,8 @@ func isMask(v any) bool {
 	return ok && archive.MaskedFields("", text) != nil
 }
 
-// NeedsSecrets reports whether a folder has a value where the server's tree has a mask. Then only the secret can tell whether they
-// differ.
+// NeedsSecrets reports whether a folder has a value where the server's tree has a mask. Then only the secret can tell
+// whether they differ.
 func NeedsSecrets(local, server *Tree) bool {
 	have := server.byPath()
 	for _, o := range local.Objects {
@@ -187,15 +191,16 @@ func holdsSecret(item *ordered.Object) bool {
 	return v != nil && (archive.MaskedFields("", v) != nil || model.ParseSecrecy(model.ToJSON(item.Get("schema"))) != nil)
 }
 
-// Deletable returns the differences that may be applied. Without prune that is all but deletions. Secrets and hosts with machines are
-// never pruned, since a folder cannot bring them back: kept has a message for each. The error is Conflict if an object would be
-// deleted or replaced together with a secret.
+// Deletable returns the differences that may be applied. Without prune that is all but deletions. Secrets and hosts
+// with machines are never pruned, since a folder cannot bring them back: kept has a message for each. The error is
+// Conflict if an object would be deleted or replaced together with a secret.
 func Deletable(all []Difference, prune bool) (out []Difference, kept []string, err error) {
 	for _, d := range all {
 		d.Fields = slices.DeleteFunc(slices.Clone(d.Fields), func(f Field) bool {
 			secret := prune && f.extra && holdsSecret(items(d.server.Doc, f.list)[f.item])
 			if secret {
-				kept = append(kept, fmt.Sprintf("%s of %s is not pruned, since it is a secret: delete it with muster %s delete", f.Name, d.Title(), strings.TrimSuffix(f.list, "s")))
+				kept = append(kept, fmt.Sprintf("%s of %s is not pruned, since it is a secret: delete it with muster %s delete",
+					f.Name, d.Title(), strings.TrimSuffix(f.list, "s")))
 			}
 			return secret
 		})
@@ -204,12 +209,16 @@ func Deletable(all []Difference, prune bool) (out []Difference, kept []string, e
 		}
 		lost := d.lostObjects()
 		if i := slices.IndexFunc(lost, func(o *Object) bool { return o.Instance != nil }); i >= 0 {
-			kept = append(kept, fmt.Sprintf("%s is not pruned, since %s has a machine: add it to the folder, or use muster machine destroy or forget", d.Title(), lost[i].Title()))
+			kept = append(kept,
+				fmt.Sprintf(
+					"%s is not pruned, since %s has a machine: add it to the folder, or use muster machine destroy or forget",
+					d.Title(), lost[i].Title()))
 			continue
 		}
 		for _, o := range lost {
 			if name := d.lostSecret(o); name != "" {
-				return nil, nil, model.Errorf(model.Conflict, "%s would be deleted with the secret %s of %s: delete the secret first, or add it to the folder; nothing was done",
+				return nil, nil, model.Errorf(model.Conflict, "%s would be deleted with the secret %s of %s: "+
+					"delete the secret first, or add it to the folder; nothing was done",
 					d.Title(), name, o.Title())
 			}
 		}

@@ -59,11 +59,12 @@ func (d *Difference) Title() string {
 
 // Extra reports whether the difference is only that the server has more, so that applying it means deleting.
 func (d *Difference) Extra() bool {
-	return d.Action == Delete || (d.Action == Update && !slices.ContainsFunc(d.Fields, func(f Field) bool { return !f.extra }))
+	return d.Action == Delete ||
+		(d.Action == Update && !slices.ContainsFunc(d.Fields, func(f Field) bool { return !f.extra }))
 }
 
-// Compare compares a folder with a server; server is nil if the organization does not exist. The differences are in the order in
-// which they can be applied: first creations and updates, then deletions, innermost first.
+// Compare compares a folder with a server; server is nil if the organization does not exist. The differences are in the
+// order in which they can be applied: first creations and updates, then deletions, innermost first.
 func Compare(local, server *Tree) []Difference {
 	have := map[string]*Object{}
 	if server != nil {
@@ -92,7 +93,13 @@ func Compare(local, server *Tree) []Difference {
 		}
 		deleted[o] = deleted[o.owner] || local.complete[collection(o.owner, o.Type)]
 		if deleted[o] && !deleted[o.owner] { // otherwise it is deleted with its owner
-			last = append(last, Difference{Action: Delete, Kind: o.Type.Title, Path: o.home, server: o, all: server.all().Objects})
+			last = append(last, Difference{
+				Action: Delete,
+				Kind:   o.Type.Title,
+				Path:   o.home,
+				server: o,
+				all:    server.all().Objects,
+			})
 		}
 	}
 	slices.Reverse(last)
@@ -101,11 +108,15 @@ func Compare(local, server *Tree) []Difference {
 
 // serverFields are set only by the server, in any document.
 func serverFields() []string {
-	return []string{"uuid", "version", "organization", "canonicalName", "created", "creator", "canPull", "canPush", "publishedAs", "purchasedAs", "locked",
-		"nextRun", "lastRun", "lastError", "lastRollout", "lastResult"}
+	return []string{
+		"uuid", "version", "organization", "canonicalName", "created", "creator", "canPull",
+		"canPush", "publishedAs", "purchasedAs", "locked",
+		"nextRun", "lastRun", "lastError", "lastRollout", "lastResult",
+	}
 }
 
-// isServerField reports whether the server sets a field of an item. The version of a package is a string, and is not such a field.
+// isServerField reports whether the server sets a field of an item. The version of a package is a string, and is not
+// such a field.
 func isServerField(key string, value any) bool {
 	_, text := value.(string)
 	return slices.Contains(serverFields(), key) && !(key == "version" && text)
@@ -145,7 +156,8 @@ func fields(local, server *Object) []Field {
 			if !equal(a, b) && (a != nil || !isEmpty(b)) {
 				out = append(out, newField(Field{Name: key}, a, b))
 			}
-		case local.sent(key) && (!matches(a, b) || isSetOnOneSide(key, a, b) || ((local.whole || key == "waves") && !matches(b, a))):
+		case local.sent(key) &&
+			(!matches(a, b) || isSetOnOneSide(key, a, b) || ((local.whole || key == "waves") && !matches(b, a))):
 			shownA := local.withoutSecrets(key, a)
 			shownB := local.withoutSecrets(key, b)
 			out = append(out, newField(Field{Name: key}, shownA, shownB))
@@ -192,8 +204,8 @@ func newField(f Field, server, folder any) Field {
 	return f
 }
 
-// plain returns a field without what the server adds: the host groups of an orchestration or a pipeline are reduced to names, and a driver to
-// its class.
+// plain returns a field without what the server adds: the host groups of an orchestration or a pipeline are reduced to
+// names, and a driver to its class.
 func (o *Object) plain(key string) any {
 	v := o.Doc.Get(key)
 	switch {
@@ -221,7 +233,9 @@ func itemFields(list string, server *ordered.Object, o *Object) []Field {
 		}
 		switch {
 		case list == "settings" && a == nil && isUnknownSecret(b):
-		case list == "settings" && a != nil && !isEmpty(b.Get("generate")) && !b.Has("value") && isSecret(a) && sameSource(a, b): // it is generated once
+		case list == "settings" && a != nil && !isEmpty(b.Get("generate")) &&
+			!b.Has("value") && isSecret(a) && sameSource(a, b):
+			// It is generated once.
 		case a == nil:
 			out = append(out, newField(f, nil, withoutSecrets(b)))
 		case !matches(a, b), whole && !matches(b, a), list == "settings" && o.source != "" && !sameSource(a, b):
@@ -230,7 +244,13 @@ func itemFields(list string, server *ordered.Object, o *Object) []Field {
 	}
 	for _, name := range order(server, list) {
 		if is[name] == nil {
-			out = append(out, Field{Name: list + "/" + name, Server: withoutSecrets(old[name]), list: list, item: name, extra: !whole})
+			out = append(out, Field{
+				Name:   list + "/" + name,
+				Server: withoutSecrets(old[name]),
+				list:   list,
+				item:   name,
+				extra:  !whole,
+			})
 		}
 	}
 	if whole && out == nil && !slices.Equal(order(server, list), order(local, list)) {
@@ -241,7 +261,9 @@ func itemFields(list string, server *ordered.Object, o *Object) []Field {
 
 // sameSource reports whether two settings get their values in the same way.
 func sameSource(a, b *ordered.Object) bool {
-	return !slices.ContainsFunc([]string{"link", "property", "hosts", "sealed"}, func(key string) bool { return isEmpty(a.Get(key)) != isEmpty(b.Get(key)) })
+	return !slices.ContainsFunc([]string{"link", "property", "hosts", "sealed"}, func(key string) bool {
+		return isEmpty(a.Get(key)) != isEmpty(b.Get(key))
+	})
 }
 
 // statedSetting returns a setting without what the server supplies. An export has that, too.
@@ -263,10 +285,12 @@ func isSecret(item *ordered.Object) bool {
 // isUnknownSecret reports whether a setting is a secret without its value.
 func isUnknownSecret(setting *ordered.Object) bool {
 	v, ok := setting.ValueForKey("value")
-	return v == archive.Mask || (isSecret(setting) && !ok && isEmpty(setting.Get("generate")) && sameSource(setting, ordered.New()))
+	return v == archive.Mask ||
+		(isSecret(setting) && !ok && isEmpty(setting.Get("generate")) && sameSource(setting, ordered.New()))
 }
 
-// withoutSecrets returns a value without secrets and without fields that the server sets. A plain setting becomes its value.
+// withoutSecrets returns a value without secrets and without fields that the server sets. A plain setting becomes its
+// value.
 func withoutSecrets(v any) any {
 	switch v := v.(type) {
 	case []any:
@@ -327,9 +351,9 @@ func hiddenPair(v *ordered.Object) bool {
 	return pair && model.Pair{Name: name, Secret: marked}.Hidden()
 }
 
-// matches reports whether the server's value equals the folder's. Fields that the folder does not have are ignored, and null,
-// false, 0 and empty values are equal. Values and schemas of settings and parameters are compared exactly, and so are the entries
-// of "resources". Masked values are unknown, so they are always equal.
+// matches reports whether the server's value equals the folder's. Fields that the folder does not have are ignored, and
+// null, false, 0 and empty values are equal. Values and schemas of settings and parameters are compared exactly, and so
+// are the entries of "resources". Masked values are unknown, so they are always equal.
 func matches(server, local any) bool {
 	switch b := local.(type) {
 	case *ordered.Object:
@@ -395,7 +419,9 @@ func equal(a, b any) bool {
 		return ok && slices.EqualFunc(a, b, equal)
 	case *ordered.Object:
 		b, ok := b.(*ordered.Object)
-		return ok && len(a.Keys()) == len(b.Keys()) && !slices.ContainsFunc(a.Keys(), func(k string) bool { return !b.Has(k) || !equal(a.Get(k), b.Get(k)) })
+		return ok && len(a.Keys()) == len(b.Keys()) && !slices.ContainsFunc(a.Keys(), func(k string) bool {
+			return !b.Has(k) || !equal(a.Get(k), b.Get(k))
+		})
 	}
 	switch b.(type) {
 	case []any, *ordered.Object:

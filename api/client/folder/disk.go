@@ -30,9 +30,16 @@ func Read(dir string) (*Tree, error) {
 		return nil, model.Errorf(model.Invalid, "the folder cannot be read: %s", err)
 	}
 	defer func() { _ = root.Close() }()
-	r := &reader{root: root, dir: dir, layout: archive.NewLayout(), seen: map[string]bool{}, tree: &Tree{complete: map[string]bool{}}}
+	r := &reader{
+		root:   root,
+		dir:    dir,
+		layout: archive.NewLayout(),
+		seen:   map[string]bool{},
+		tree:   &Tree{complete: map[string]bool{}},
+	}
 	org := r.layout.Organization()
-	if err = r.object(nil, org, archive.Definition, ""); errors.Is(err, fs.ErrNotExist) { // the folder has a part of an organization
+	// The folder has a part of an organization.
+	if err = r.object(nil, org, archive.Definition, ""); errors.Is(err, fs.ErrNotExist) {
 		part := newObject(org, nil, "")
 		part.Doc = ordered.New()
 		err = cmp.Or(r.below(part, ""), r.noteIgnored(part, ""))
@@ -41,7 +48,9 @@ func Read(dir string) (*Tree, error) {
 		return nil, err
 	}
 	if len(r.tree.Objects) == 0 {
-		return nil, model.Errorf(model.Invalid, "%s is no export of an organization: it has neither %s nor a folder like applications or environments", dir, archive.Definition)
+		return nil, model.Errorf(model.Invalid,
+			"%s is no export of an organization: it has neither %s nor a folder like applications or environments",
+			dir, archive.Definition)
 	}
 	if first := r.tree.Objects[0]; first.owner == nil {
 		r.tree.Organization = first.name
@@ -63,7 +72,8 @@ func (r *reader) errorf(at, format string, args ...any) error {
 	return model.Errorf(model.Invalid, "%s: %s", path.Join(r.dir, at), fmt.Sprintf(format, args...))
 }
 
-// object reads an object from its file, and everything in its folder. If the file does not exist, the error is fs.ErrNotExist.
+// object reads an object from its file, and everything in its folder. If the file does not exist, the error is
+// fs.ErrNotExist.
 func (r *reader) object(owner *Object, t model.Type, file, folder string) error {
 	b, err := r.file(file, maxDocument)
 	if err != nil {
@@ -101,12 +111,17 @@ func (r *reader) object(owner *Object, t model.Type, file, folder string) error 
 	return cmp.Or(r.below(o, folder), r.noteIgnored(o, folder))
 }
 
-// noteIgnored records the entries of an object's folder that the layout has no place for. Hidden files and documentation do not count.
+// noteIgnored records the entries of an object's folder that the layout has no place for. Hidden files and
+// documentation do not count.
 func (r *reader) noteIgnored(o *Object, folder string) error {
 	known := []string{archive.Definition, archive.GroupsFile}
 	for name, has := range map[string]bool{
-		archive.ManifestFile: o.owner == nil, archive.QuotaFile: o.owner == nil, archive.PictureFile: o.Type.Picture,
-		archive.FilesFolder: o.Type.Files, archive.TreesFolder: o.Type.Name == "application", "instance.json": o.Type.Name == "host",
+		archive.ManifestFile: o.owner == nil,
+		archive.QuotaFile:    o.owner == nil,
+		archive.PictureFile:  o.Type.Picture,
+		archive.FilesFolder:  o.Type.Files,
+		archive.TreesFolder:  o.Type.Name == "application",
+		"instance.json":      o.Type.Name == "host",
 	} {
 		if has {
 			known = append(known, name)
@@ -121,7 +136,8 @@ func (r *reader) noteIgnored(o *Object, folder string) error {
 	entries, err := r.list(cmp.Or(folder, "."))
 	for _, e := range entries {
 		name := e.Name()
-		if !slices.Contains(known, name) && name[0] != '.' && !strings.HasPrefix(name, "README") && !strings.HasPrefix(name, "LICENSE") {
+		if !slices.Contains(known, name) && name[0] != '.' && !strings.HasPrefix(name, "README") &&
+			!strings.HasPrefix(name, "LICENSE") {
 			r.tree.ignored = append(r.tree.ignored, path.Join(folder, name))
 		}
 	}
@@ -300,7 +316,8 @@ func (r *reader) list(dir string) ([]fs.DirEntry, error) {
 	return all, nil
 }
 
-// isForeign reports whether other tools create files of this name. An object may have such a name, too, if it has a document.
+// isForeign reports whether other tools create files of this name. An object may have such a name, too, if it has a
+// document.
 func isForeign(name string) bool {
 	return slices.Contains([]string{".git", ".gitkeep", ".gitignore", ".gitattributes", ".DS_Store", ".svn"}, name)
 }

@@ -36,7 +36,9 @@ func small(t testing.TB) string {
 
 func TestReadFolder(t *testing.T) {
 	dir := small(t)
-	for _, left := range []string{".git/config", "applications/.DS_Store", "applications/web/files/.gitkeep", "applications/.svn/entries", "README.md"} {
+	for _, left := range []string{
+		".git/config", "applications/.DS_Store", "applications/web/files/.gitkeep", "applications/.svn/entries", "README.md",
+	} {
 		put(t, dir, left, "of others")
 	}
 	tree, err := Read(dir)
@@ -72,33 +74,75 @@ func TestHostileFolders(t *testing.T) {
 		}
 	}
 	with := func(file, content string) func(*testing.T, string) {
-		return func(t *testing.T, dir string) { t.Helper(); put(t, dir, file, content) }
+		return func(t *testing.T, dir string) {
+			t.Helper()
+			put(t, dir, file, content)
+		}
 	}
 	for name, c := range map[string]struct {
 		make func(*testing.T, string)
 		want string
 	}{
-		"a content that is a link":       {link("/etc/passwd", "applications/web/files/motd"), "applications/web/files/motd: this must be a plain file, not a symbolic link"},
-		"a link within the folder":       {link("definition.json", "applications/web/definition.json"), "symbolic link"},
-		"an object that is a link":       {link("../applications/web", "applications/two"), "applications/two: this must be a folder with definition.json, not a symbolic link"},
-		"a collection that is a link":    {link("applications", "distributions"), "distributions: this must be a folder, not a symbolic link"},
-		"a folder that leads outside":    {link("/etc", "platforms"), "symbolic link"},
-		"a picture that is a link":       {link("/etc/passwd", "applications/web/thumb"), "symbolic link"},
-		"wrong JSON":                     {with("applications/web/definition.json", "{\n  \"name\": \"web\",\n  oops\n}"), "applications/web/definition.json: the document is not JSON: line 3, column 3"},
-		"a key twice":                    {with("environments/Dev/definition.json", "{\"name\": \"Dev\",\n\"name\": \"Prod\"}"), "the document has the key \"name\" twice (line 2, column 1)"},
-		"not UTF-8":                      {with("definition.json", "{\"name\": \"\xff\"}"), "invalid UTF-8"},
-		"no object":                      {with("definition.json", "[]"), "begin with {"},
-		"deep JSON":                      {with("definition.json", `{"name": "x", "a": `+strings.Repeat("[", 100_000)), "deeper than"},
-		"no name":                        {with("applications/web/definition.json", `{"files": []}`), `"name" is missing`},
-		"a name that climbs":             {with("applications/web/definition.json", `{"name": ".."}`), "cannot be part of a URL"},
-		"a name with a slash":            {with("applications/web/definition.json", `{"name": "../../etc"}`), "contains /"},
-		"a name with a NUL":              {with("applications/web/definition.json", `{"name": "a\u0000b"}`), "control character"},
-		"a file without an entry":        {with("applications/web/files/more", "x"), `application web has no file of this name`},
-		"no document":                    {with("applications/two/files/x", "x"), "applications/two/definition.json"},
-		"the same object twice":          {with("applications/two/definition.json", `{"name": "web"}`), "another file describes application web"},
-		"the same setting twice":         {with("definition.json", `{"name": "acme", "settings": [{"key": "a"}, {"key": "a"}]}`), `item 2 of "settings"`},
-		"a setting without a key":        {with("definition.json", `{"name": "acme", "settings": [1]}`), `item 1 of "settings"`},
-		"settings that are no list":      {with("definition.json", `{"name": "acme", "settings": {}}`), `"settings" must be a list`},
+		"a content that is a link": {
+			link("/etc/passwd", "applications/web/files/motd"),
+			"applications/web/files/motd: this must be a plain file, not a symbolic link",
+		},
+		"a link within the folder": {link("definition.json", "applications/web/definition.json"), "symbolic link"},
+		"an object that is a link": {
+			link("../applications/web", "applications/two"),
+			"applications/two: this must be a folder with definition.json, not a symbolic link",
+		},
+		"a collection that is a link": {
+			link("applications", "distributions"),
+			"distributions: this must be a folder, not a symbolic link",
+		},
+		"a folder that leads outside": {link("/etc", "platforms"), "symbolic link"},
+		"a picture that is a link":    {link("/etc/passwd", "applications/web/thumb"), "symbolic link"},
+		"wrong JSON": {
+			with("applications/web/definition.json", "{\n  \"name\": \"web\",\n  oops\n}"),
+			"applications/web/definition.json: the document is not JSON: line 3, column 3",
+		},
+		"a key twice": {
+			with("environments/Dev/definition.json", "{\"name\": \"Dev\",\n\"name\": \"Prod\"}"),
+			"the document has the key \"name\" twice (line 2, column 1)",
+		},
+		"not UTF-8": {with("definition.json", "{\"name\": \"\xff\"}"), "invalid UTF-8"},
+		"no object": {with("definition.json", "[]"), "begin with {"},
+		"deep JSON": {
+			with("definition.json", `{"name": "x", "a": `+strings.Repeat("[", 100_000)),
+			"deeper than",
+		},
+		"no name": {with("applications/web/definition.json", `{"files": []}`), `"name" is missing`},
+		"a name that climbs": {
+			with("applications/web/definition.json", `{"name": ".."}`),
+			"cannot be part of a URL",
+		},
+		"a name with a slash": {with("applications/web/definition.json", `{"name": "../../etc"}`), "contains /"},
+		"a name with a NUL": {
+			with("applications/web/definition.json", `{"name": "a\u0000b"}`),
+			"control character",
+		},
+		"a file without an entry": {
+			with("applications/web/files/more", "x"),
+			`application web has no file of this name`,
+		},
+		"no document": {with("applications/two/files/x", "x"), "applications/two/definition.json"},
+		"the same object twice": {
+			with("applications/two/definition.json", `{"name": "web"}`),
+			"another file describes application web",
+		},
+		"the same setting twice": {
+			with("definition.json", `{"name": "acme", "settings": [{"key": "a"}, {"key": "a"}]}`),
+			`item 2 of "settings"`,
+		},
+		"a setting without a key": {
+			with("definition.json", `{"name": "acme", "settings": [1]}`),
+			`item 1 of "settings"`,
+		},
+		"settings that are no list": {
+			with("definition.json", `{"name": "acme", "settings": {}}`),
+			`"settings" must be a list`,
+		},
 		"an unknown file among contexts": {with("environments/Dev/hosts/h/applications/x.yaml", ""), "only files NAME.json"},
 		"a plain file for a folder":      {with("platforms", "x"), "platforms: this must be a folder, not a plain file"},
 		"a huge document": {func(t *testing.T, dir string) {
@@ -111,7 +155,8 @@ func TestHostileFolders(t *testing.T) {
 		}, "more than"},
 		"a folder of one's own name": {func(t *testing.T, dir string) {
 			t.Helper()
-			must(t, os.RemoveAll(filepath.Join(dir, "definition.json")), os.MkdirAll(filepath.Join(dir, "definition.json"), 0o700))
+			must(t, os.RemoveAll(filepath.Join(dir, "definition.json")),
+				os.MkdirAll(filepath.Join(dir, "definition.json"), 0o700))
 		}, "not a folder"},
 		"nothing that we know": {func(t *testing.T, dir string) {
 			t.Helper()
@@ -125,7 +170,8 @@ func TestHostileFolders(t *testing.T) {
 			c.make(t, dir)
 			_, err := Read(dir)
 			if model.CodeOf(err) != model.Invalid || !strings.Contains(err.Error(), c.want) {
-				if name == "no document" && err != nil && strings.Contains(err.Error(), c.want) && strings.Contains(err.Error(), "is missing") {
+				if name == "no document" && err != nil && strings.Contains(err.Error(), c.want) &&
+					strings.Contains(err.Error(), "is missing") {
 					return
 				}
 				t.Errorf("%v, want %s", err, c.want)

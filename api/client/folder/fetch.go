@@ -25,8 +25,8 @@ type FetchOptions struct {
 // maxRequests is the number of concurrent requests.
 const maxRequests = 8
 
-// Fetch reads an organization from a server. It is no snapshot: concurrent changes may be included or not. It returns errors of
-// the client; if the organization does not exist, the code is model.NotFound.
+// Fetch reads an organization from a server. It is no snapshot: concurrent changes may be included or not. It returns
+// errors of the client; if the organization does not exist, the code is model.NotFound.
 func Fetch(ctx context.Context, c *client.Client, org string, how FetchOptions) (*Tree, error) {
 	f := &fetcher{c: c, org: org, how: how, slots: make(chan struct{}, maxRequests), layout: archive.NewLayout()}
 	top := newObject(f.layout.Organization(), nil, org)
@@ -158,7 +158,8 @@ func (f *fetcher) subtree(ctx context.Context, o *Object) ([]*Object, error) {
 	return out, err
 }
 
-// list returns the objects of a collection without their documents. A collection that an older server does not know is empty.
+// list returns the objects of a collection without their documents. A collection that an older server does not know is
+// empty.
 func (f *fetcher) list(ctx context.Context, owner *Object, t model.Type) (found []*Object, err error) {
 	var list struct {
 		Items []map[string]any `json:"items"`

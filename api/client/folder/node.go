@@ -101,8 +101,8 @@ func (n *node) entry(label string) *node {
 	return nil
 }
 
-// locate returns the node within n that a message of the model is about: that of its leading path like files[1].mode, or else of what it
-// quotes.
+// locate returns the node within n that a message of the model is about: that of its leading path like files[1].mode,
+// or else of what it quotes.
 func (n *node) locate(message string) *node {
 	at := n
 	number := 0
@@ -137,7 +137,8 @@ type mistakes struct {
 }
 
 func (m *mistakes) add(n *node, format string, args ...any) {
-	if text := n.at() + ": " + fmt.Sprintf(format, args...); len(m.messages) < maxMistakes && !slices.Contains(m.messages, text) {
+	if text := n.at() + ": " + fmt.Sprintf(format, args...); len(m.messages) < maxMistakes &&
+		!slices.Contains(m.messages, text) {
 		m.messages = append(m.messages, text)
 	}
 }
@@ -170,8 +171,9 @@ func (m *mistakes) parse(file string, text []byte) *node {
 	switch {
 	case err != nil:
 		line, problem := syntaxError(text, err)
-		m.add(&node{file: file, line: line}, "this is not YAML (%s): indent with spaces, give the keys of one object the same indentation, "+
-			`and quote strings that begin with * or { or contain ": "`, problem)
+		m.add(&node{file: file, line: line},
+			"this is not YAML (%s): indent with spaces, give the keys of one object the same indentation, "+
+				`and quote strings that begin with * or { or contain ": "`, problem)
 	case len(docs) > 1:
 		m.add(&node{file: file, line: docs[1].Line}, "there is a second document: give each its own file")
 	case len(docs) == 1:
@@ -196,7 +198,8 @@ func decodeYAML(text []byte) (docs []*yaml.Node, err error) {
 	}
 }
 
-// syntaxError returns the first line with which a text has an error. The parser names the line where the enclosing object begins.
+// syntaxError returns the first line with which a text has an error. The parser names the line where the enclosing
+// object begins.
 func syntaxError(text []byte, err error) (line int, problem string) {
 	prefix := regexp.MustCompile(`^yaml: (?:line (\d+): )?`)
 	problem = prefix.ReplaceAllString(err.Error(), "")

@@ -131,9 +131,17 @@ func (t *Tree) Only(paths ...string) *Tree {
 		return t
 	}
 	within := func(path string) bool {
-		return slices.ContainsFunc(paths, func(p string) bool { return strings.HasPrefix(path+"/", strings.Trim(p, "/")+"/") })
+		return slices.ContainsFunc(paths, func(p string) bool {
+			return strings.HasPrefix(path+"/", strings.Trim(p, "/")+"/")
+		})
 	}
-	out := &Tree{Organization: t.Organization, Site: t.Site, Renamed: t.Renamed, whole: t.all(), complete: maps.Clone(t.complete)}
+	out := &Tree{
+		Organization: t.Organization,
+		Site:         t.Site,
+		Renamed:      t.Renamed,
+		whole:        t.all(),
+		complete:     maps.Clone(t.complete),
+	}
 	for _, file := range t.ignored {
 		if within(file) {
 			out.ignored = append(out.ignored, file)
@@ -188,7 +196,9 @@ func (t *Tree) Concerns(h model.HostSummary) bool {
 			return slices.Contains(h.Applications, o.name)
 		case "hostgroup":
 			members, _ := o.Doc.Get("hosts").([]any)
-			return hasSettings && slices.ContainsFunc(members, func(m any) bool { return field(m, "environment") == h.Environment && field(m, "host") == h.Name })
+			return hasSettings && slices.ContainsFunc(members, func(m any) bool {
+				return field(m, "environment") == h.Environment && field(m, "host") == h.Name
+			})
 		case "context":
 			o = o.owner
 		}

@@ -9,8 +9,8 @@ import (
 	"github.com/muster-hq/muster/fsm/model/ordered"
 )
 
-// isProcedure reports whether a type is that of orchestrations or pipelines. A site writes their lists in order, without numbers, and their
-// host groups as names.
+// isProcedure reports whether a type is that of orchestrations or pipelines. A site writes their lists in order,
+// without numbers, and their host groups as names.
 func isProcedure(t model.Type) bool { return t.Name == "orchestration" || t.Name == "pipeline" }
 
 func isGroupList(key string) bool { return key == "orderedHostGroup" || key == "orderedHostGroups" }
@@ -34,7 +34,8 @@ func (s *shape) simplifyProcedure() {
 	}
 }
 
-// rewrite returns a copy of the value of a key, in which change has replaced the value of each key at any depth. Nil removes a key.
+// rewrite returns a copy of the value of a key, in which change has replaced the value of each key at any depth. Nil
+// removes a key.
 func rewrite(key string, v any, change func(key string, v any) any) any {
 	switch v := change(key, v).(type) {
 	case []any:
@@ -90,7 +91,8 @@ func withoutRanks(key string, v any) any {
 	return v
 }
 
-// checkProcedure reports the objects that an orchestration or a pipeline names and that the site lacks, and a wrong selector.
+// checkProcedure reports the objects that an orchestration or a pipeline names and that the site lacks, and a wrong
+// selector.
 func (r *siteReader) checkProcedure(top, n *node) {
 	for _, item := range n.items {
 		r.checkProcedure(top, item)

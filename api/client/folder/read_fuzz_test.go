@@ -10,11 +10,16 @@ import (
 
 // FuzzRead reads a folder with one random file.
 func FuzzRead(f *testing.F) {
-	files := []string{"definition.json", "applications/web/definition.json", "applications/web/files/motd", "environments/Dev/definition.json",
-		"environments/Dev/hosts/h/definition.json", "environments/Dev/hosts/h/applications/web.json", "platforms/p/definition.json", "distributions/d/definition.json",
-		"environments/Dev/hosts/h/instance.json", "hostgroups/g.json", "users/u.json"}
+	files := []string{
+		"definition.json", "applications/web/definition.json",
+		"applications/web/files/motd", "environments/Dev/definition.json",
+		"environments/Dev/hosts/h/definition.json", "environments/Dev/hosts/h/applications/web.json",
+		"platforms/p/definition.json", "distributions/d/definition.json",
+		"environments/Dev/hosts/h/instance.json", "hostgroups/g.json", "users/u.json",
+	}
 	for i := range files {
-		f.Add(uint8(i), []byte(`{"name": "web", "files": [{"name": "../../x"}], "settings": [{"key": "a", "value": 1e400}], "organization": 7}`))
+		f.Add(uint8(i), []byte(
+			`{"name": "web", "files": [{"name": "../../x"}], "settings": [{"key": "a", "value": 1e400}], "organization": 7}`))
 	}
 	f.Add(uint8(0), []byte("{\"name\": \"\xff\"}"))
 	f.Add(uint8(3), []byte(`[`))

@@ -25,8 +25,8 @@ const (
 
 func allTags() []string { return []string{tagFile, tagEnv, tagSetting, tagHosts, tagSealed} }
 
-// shape is what may be written at one place of a site. It follows from the types of the model. The checks, the export and the JSON Schema
-// follow from it.
+// shape is what may be written at one place of a site. It follows from the types of the model. The checks, the export
+// and the JSON Schema follow from it.
 type shape struct {
 	kind     string // as JSON Schema names it; "" for any value
 	doc      string
@@ -96,10 +96,15 @@ func objectShape(t model.Type) *shape {
 		}
 	}
 	if t.Settings {
-		s.set("settings", &shape{kind: "object", doc: "Settings by key.", item: &shape{
-			tags: allTags(),
-			doc:  "Any value, or !hosts SELECTOR, !sealed TEXT, !file PATH, !env NAME, or !setting with fields like generate and schema.",
-		}})
+		s.set("settings", &shape{
+			kind: "object",
+			doc:  "Settings by key.",
+			item: &shape{
+				tags: allTags(),
+				doc: "Any value, or !hosts SELECTOR, !sealed TEXT, !file PATH, !env NAME, or !setting with fields like " +
+					"generate and schema.",
+			},
+		})
 	}
 	if isProcedure(t) {
 		s.simplifyProcedure()
@@ -119,7 +124,12 @@ func objectShape(t model.Type) *shape {
 			inner.doc = "The name of its " + sub.NameField + ", or an object with name and settings."
 			s.set(sub.Path, inner)
 		case sub.Owner == "host":
-			s.set(sub.Path, &shape{kind: "object", item: inner, or: &shape{kind: "array", item: &shape{kind: "string"}}, doc: "Applications of this host alone."})
+			s.set(sub.Path, &shape{
+				kind: "object",
+				item: inner,
+				or:   &shape{kind: "array", item: &shape{kind: "string"}},
+				doc:  "Applications of this host alone.",
+			})
 		default:
 			s.set(sub.Path, &shape{kind: "object", item: inner, doc: "Each " + sub.Title + " by its name."})
 		}
@@ -134,8 +144,16 @@ func siteShape() *shape {
 	s.remove("name")
 	s.set("site", &shape{kind: "string", doc: "Name of the site. Only what it has created is pruned."})
 	s.set("organization", &shape{kind: "string", doc: "Name of the organization."})
-	s.set("library", &shape{kind: "array", item: &shape{kind: "string"}, doc: "Applications of the library: " + strings.Join(library.Names(), ", ") + "."})
-	s.set("hosts", &shape{kind: "object", item: objectShape(host), doc: "Hosts that need something of their own, by ENVIRONMENT/HOST."})
+	s.set("library", &shape{
+		kind: "array",
+		item: &shape{kind: "string"},
+		doc:  "Applications of the library: " + strings.Join(library.Names(), ", ") + ".",
+	})
+	s.set("hosts", &shape{
+		kind: "object",
+		item: objectShape(host),
+		doc:  "Hosts that need something of their own, by ENVIRONMENT/HOST.",
+	})
 	return s
 }
 
@@ -159,7 +177,9 @@ func (m *mistakes) check(n *node, s *shape, place string) {
 	case n.kind == "null", s.template && strings.Contains(n.text(), "${"):
 	case s.kind != "" && s.kind != n.kind && (s.kind != "number" || n.kind != "integer"):
 		m.add(n, "%sthis must be %s, not %s: %s", label, kindName(s.kind), kindName(n.kind), proposal(s, n))
-	case s.enum != nil && n.text() != "" && !slices.ContainsFunc(s.enum, func(v string) bool { return strings.EqualFold(v, n.text()) }):
+	case s.enum != nil && n.text() != "" && !slices.ContainsFunc(s.enum, func(v string) bool {
+		return strings.EqualFold(v, n.text())
+	}):
 		m.add(n, "%s%.40q is not allowed: %s", label, n.text(), choose(n.text(), s.enum))
 	default:
 		m.checkParts(n, s, place)
@@ -213,7 +233,14 @@ func choose(word string, known []string) string {
 }
 
 func kindName(kind string) string {
-	return map[string]string{"string": "a string", "boolean": "true or false", "integer": "a whole number", "number": "a number", "array": "a list", "object": "an object"}[kind]
+	return map[string]string{
+		"string":  "a string",
+		"boolean": "true or false",
+		"integer": "a whole number",
+		"number":  "a number",
+		"array":   "a list",
+		"object":  "an object",
+	}[kind]
 }
 
 // proposal says how to write a value of the right kind.
@@ -233,8 +260,8 @@ func proposal(s *shape, n *node) string {
 	return "write one, without quotes"
 }
 
-// Schema returns the JSON Schema of muster.yaml for "site", of the file of one object for the name of its type, and of a file that is split off
-// for its key. Error: Invalid.
+// Schema returns the JSON Schema of muster.yaml for "site", of the file of one object for the name of its type, and of
+// a file that is split off for its key. Error: Invalid.
 func Schema(of string) ([]byte, error) {
 	site := siteShape()
 	shapes := map[string]*shape{"site": site}

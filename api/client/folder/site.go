@@ -32,18 +32,22 @@ func IsSite(dir string) bool {
 	return err == nil
 }
 
-// ReadSite reads a site folder, and translates it to objects. It needs no server. The error is a *model.Error with code Invalid, and a
-// message with file and line for each of the first mistakes.
+// ReadSite reads a site folder, and translates it to objects. It needs no server. The error is a *model.Error with code
+// Invalid, and a message with file and line for each of the first mistakes.
 func ReadSite(dir string, how SiteOptions) (*Tree, error) {
 	root, err := os.OpenRoot(dir)
 	if err != nil {
 		return nil, model.Errorf(model.Invalid, "the folder cannot be read: %s", err)
 	}
 	defer func() { _ = root.Close() }()
-	r := &siteReader{how: how, reader: reader{root: root, dir: dir, layout: archive.NewLayout(), tree: &Tree{complete: map[string]bool{}}}}
+	r := &siteReader{
+		how:    how,
+		reader: reader{root: root, dir: dir, layout: archive.NewLayout(), tree: &Tree{complete: map[string]bool{}}},
+	}
 	top, err := r.assemble()
 	if errors.Is(err, fs.ErrNotExist) {
-		return nil, model.Errorf(model.Invalid, "%s is no site, since it has no %s: create one with muster init", dir, SiteFile)
+		return nil, model.Errorf(model.Invalid, "%s is no site, since it has no %s: create one with muster init",
+			dir, SiteFile)
 	}
 	if err := cmp.Or(err, r.err()); err != nil {
 		return nil, err
@@ -124,7 +128,8 @@ func cutYAML(name string) (base string, ok bool) {
 	return strings.CutSuffix(name, ".yml")
 }
 
-// addFolder adds the objects in the folder of a collection: each is NAME.yaml, or a folder NAME with TYPE.yaml, files and trees.
+// addFolder adds the objects in the folder of a collection: each is NAME.yaml, or a folder NAME with TYPE.yaml, files
+// and trees.
 func (r *siteReader) addFolder(top *node, t model.Type) error {
 	entries, err := r.list(t.Path)
 	if errors.Is(err, fs.ErrNotExist) {
@@ -143,7 +148,8 @@ func (r *siteReader) addFolder(top *node, t model.Type) error {
 			continue
 		}
 		if _, err := r.root.Lstat(file); err != nil || (!isYAML && !e.IsDir()) {
-			r.add(&node{file: path.Join(r.dir, t.Path, e.Name()), line: 1}, "each %s is a file NAME.yaml, or a folder with %s.yaml: rename or remove this", t.Title, t.Name)
+			r.add(&node{file: path.Join(r.dir, t.Path, e.Name()), line: 1},
+				"each %s is a file NAME.yaml, or a folder with %s.yaml: rename or remove this", t.Title, t.Name)
 			continue
 		}
 		n, err := r.document(file)

@@ -14,7 +14,11 @@ import (
 
 func TestSchemaAcceptsTheExampleAndRefusesAMisspeltKey(t *testing.T) {
 	t.Parallel()
-	for file, of := range map[string]string{"shop/" + SiteFile: "site", "applications/basics.yaml": "application", "applications/proxy.yaml": "application"} {
+	for file, of := range map[string]string{
+		"shop/" + SiteFile:         "site",
+		"applications/basics.yaml": "application",
+		"applications/proxy.yaml":  "application",
+	} {
 		text, err := os.ReadFile(filepath.Join("..", "..", "..", "examples", file))
 		if err != nil {
 			t.Fatal(err)
@@ -35,7 +39,8 @@ func TestSchemaAcceptsTheExampleAndRefusesAMisspeltKey(t *testing.T) {
 func TestMistakeInAResourceNamesItsLine(t *testing.T) {
 	t.Parallel()
 	var m mistakes
-	doc := m.parse("a.yaml", []byte("format: 2\nresources:\n  - {collection: links, name: x}\n  - {collection: lines, name: x}\n"))
+	doc := m.parse("a.yaml",
+		[]byte("format: 2\nresources:\n  - {collection: links, name: x}\n  - {collection: lines, name: x}\n"))
 	if got := doc.locate(`resource "lines/x": path is missing`).at(); got != "a.yaml:4" {
 		t.Errorf("the mistake is at %s", got)
 	}
@@ -58,9 +63,12 @@ func validateWithSchema(t *testing.T, of string, text []byte) error {
 // FuzzReadSite reads a site with a random muster.yaml.
 func FuzzReadSite(f *testing.F) {
 	for _, rest := range []string{
-		"", "a: &a [*a]", "a: &a {<<: *a, b: *a, c: *a}", "settings: {a: !setting {value: !env X}, b: !setting x, c: .inf}", "applications: {a: {files: [null, {content: x}], parameters: [{}]}}",
-		"environments: {E: }\nhosts: {E/h: {platform: {settings: {a: 1}}, applications: [null]}}", "roles: {r: {hosts: '('}}", "hosts: {/: }", "---\nb: *c",
-		"webhooks: {w: {token: !file x, headers: [{name: a, value: !env B}]}}", "applications: {a: {format: 2, files: '${x}', services: ['${x}']}}",
+		"", "a: &a [*a]", "a: &a {<<: *a, b: *a, c: *a}", "settings: {a: !setting {value: !env X}, b: !setting x, c: .inf}",
+		"applications: {a: {files: [null, {content: x}], parameters: [{}]}}",
+		"environments: {E: }\nhosts: {E/h: {platform: {settings: {a: 1}}, applications: [null]}}",
+		"roles: {r: {hosts: '('}}", "hosts: {/: }", "---\nb: *c",
+		"webhooks: {w: {token: !file x, headers: [{name: a, value: !env B}]}}",
+		"applications: {a: {format: 2, files: '${x}', services: ['${x}']}}",
 	} {
 		f.Add([]byte("site: s\n" + rest))
 	}

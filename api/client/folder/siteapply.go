@@ -24,8 +24,9 @@ type SiteComparison struct {
 	site        string
 }
 
-// CompareSite is Compare for a site. created has the ids of what the site has created: nothing else is a deletion, and neither is a host with a
-// machine, or an object that contains what must stay. server is nil if the organization does not exist.
+// CompareSite is Compare for a site. created has the ids of what the site has created: nothing else is a deletion, and
+// neither is a host with a machine, or an object that contains what must stay. server is nil if the organization does
+// not exist.
 func CompareSite(local, server *Tree, created []string) SiteComparison {
 	c := SiteComparison{site: local.Site}
 	if server == nil {
@@ -52,15 +53,18 @@ func CompareSite(local, server *Tree, created []string) SiteComparison {
 		}
 		want.Objects = append(want.Objects, o.withoutContent())
 		if own.has(o) {
-			c.Warnings = append(c.Warnings, fmt.Sprintf("%s is no longer in the site, but is not pruned: %s", o.Title(), whyKept(kept[o])))
+			c.Warnings = append(c.Warnings,
+				fmt.Sprintf("%s is no longer in the site, but is not pruned: %s", o.Title(), whyKept(kept[o])))
 		}
 	}
 	for _, d := range Compare(want, &stated) {
 		d.Fields = slices.DeleteFunc(d.Fields, func(f Field) bool {
-			foreign := f.extra && ((f.list == "settings" && !own[idIn(items(d.server.Doc, f.list)[f.item])]) || (f.list != "settings" && !own.has(d.server)))
+			foreign := f.extra && ((f.list == "settings" && !own[idIn(items(d.server.Doc, f.list)[f.item])]) ||
+				(f.list != "settings" && !own.has(d.server)))
 			generated := foreign && f.list == "settings" && items(d.server.Doc, f.list)[f.item].Get("generated") == true
 			if foreign && !generated && described[d.Path] != nil {
-				c.Warnings = append(c.Warnings, fmt.Sprintf("%s of %s is not in the site, which did not create it, so it stays", f.Name, d.Title()))
+				c.Warnings = append(c.Warnings,
+					fmt.Sprintf("%s of %s is not in the site, which did not create it, so it stays", f.Name, d.Title()))
 				if setting := items(d.server.Doc, f.list)[f.item]; f.list == "settings" && !holdsSecret(setting) {
 					c.Added = append(c.Added, idIn(setting))
 				}
@@ -133,7 +137,8 @@ func (o *Object) withoutContent() *Object {
 	return out
 }
 
-// withEmptyFields returns a whole object with empty values for the fields that only the server states. server may be nil.
+// withEmptyFields returns a whole object with empty values for the fields that only the server states. server may be
+// nil.
 func (o *Object) withEmptyFields(server *Object) *Object {
 	if !o.whole || server == nil {
 		return o
@@ -153,7 +158,8 @@ func (o *Object) withEmptyFields(server *Object) *Object {
 	return &out
 }
 
-// Select keeps the differences that are applied: without prune, none that deletes. It returns the secrets that they delete.
+// Select keeps the differences that are applied: without prune, none that deletes. It returns the secrets that they
+// delete.
 func (c *SiteComparison) Select(prune bool) (secrets []string) {
 	var out []Difference
 	for _, d := range c.Differences {
@@ -177,8 +183,8 @@ func (c *SiteComparison) Select(prune bool) (secrets []string) {
 	return secrets
 }
 
-// Writes returns the request that applies all differences as one transaction. It writes nothing. The organization must exist. Error: Conflict
-// if an object has changed since the comparison.
+// Writes returns the request that applies all differences as one transaction. It writes nothing. The organization must
+// exist. Error: Conflict if an object has changed since the comparison.
 func (c *SiteComparison) Writes(ctx context.Context, cl *client.Client, org string) (model.SiteWrites, error) {
 	out := model.SiteWrites{Site: c.site, Forget: c.forget}
 	all := slices.Clone(c.Differences)

@@ -23,8 +23,8 @@ type tagged struct {
 	value any
 }
 
-// WriteSite writes an organization that Fetch has read without secrets as a site with a name. It leaves out secrets that are not sealed, and
-// enrolled hosts that have nothing of their own. Error: Conflict if the folder is not empty.
+// WriteSite writes an organization that Fetch has read without secrets as a site with a name. It leaves out secrets
+// that are not sealed, and enrolled hosts that have nothing of their own. Error: Conflict if the folder is not empty.
 func (t *Tree) WriteSite(dir, site string) error {
 	top := ordered.New()
 	hosts := ordered.New()
@@ -64,7 +64,9 @@ func (t *Tree) WriteSite(dir, site string) error {
 	if len(hosts.Keys()) > 0 {
 		top.SetValueForKey("hosts", hosts)
 	}
-	return writeFolder(dir, false, false, func(file func(string, []byte) error, _ func(string) error, tree func(string, *filetree.Tree) error) error {
+	return writeFolder(dir, false, false, func(
+		file func(string, []byte) error, _ func(string) error, tree func(string, *filetree.Tree) error,
+	) error {
 		for _, o := range separate {
 			if err := o.writeSeparately(docs[o], file, tree); err != nil {
 				return err
@@ -142,7 +144,9 @@ func stated(v any, s *shape) any {
 }
 
 // writeSeparately writes an object with files: as one file if all its contents can be in it, and else as a folder.
-func (o *Object) writeSeparately(doc *ordered.Object, file func(string, []byte) error, tree func(string, *filetree.Tree) error) error {
+func (o *Object) writeSeparately(
+	doc *ordered.Object, file func(string, []byte) error, tree func(string, *filetree.Tree) error,
+) error {
 	whole := *o
 	whole.whole = true
 	rest := slices.DeleteFunc(slices.Sorted(maps.Keys(o.Contents)), whole.isInline)

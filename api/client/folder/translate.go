@@ -110,7 +110,8 @@ func (r *siteReader) addTranslated(top *node, owner *Object, t model.Type, name 
 	return nil
 }
 
-// members returns a collection as an object by names. It may be written as a list of names, and a single object as its name.
+// members returns a collection as an object by names. It may be written as a list of names, and a single object as its
+// name.
 func (r *siteReader) members(t model.Type, n *node) *node {
 	all := &node{}
 	switch {
@@ -150,7 +151,8 @@ func (r *siteReader) value(n *node) any {
 		for _, key := range n.keys {
 			out.SetValueForKey(key, r.value(n.fields[key]))
 		}
-		if tag := cmp.Or(n.get("value"), &node{}).tag; tag != "" && n.tag != tagSetting { // a header or parameter of a webhook
+		// A header or parameter of a webhook.
+		if tag := cmp.Or(n.get("value"), &node{}).tag; tag != "" && n.tag != tagSetting {
 			out.SetValueForKey("secret", true)
 		}
 		return out
@@ -218,7 +220,8 @@ func (r *siteReader) settings(all *node) []any {
 			schema.SetValueForKey("secret", true)
 			doc.SetValueForKey("schema", schema)
 		}
-		if s, err := model.Decode[model.Setting](model.ToJSON(doc)); err != nil || (len(doc.Keys()) > 1 && s.Validate() != nil) {
+		if s, err := model.Decode[model.Setting](model.ToJSON(doc)); err != nil ||
+			(len(doc.Keys()) > 1 && s.Validate() != nil) {
 			r.add(n, "setting %.80q: %v", key, cmp.Or(err, s.Validate()))
 		}
 		r.checkSupplied(n, doc)
@@ -256,8 +259,10 @@ func (r *siteReader) addContents(o *Object, n *node) error {
 			return err
 		}
 		for _, e := range entries {
-			known := slices.Contains([]string{o.Type.Name + ".yaml", archive.FilesFolder, archive.TreesFolder, archive.PictureFile}, e.Name())
-			if !known && e.Name()[0] != '.' && !strings.HasPrefix(e.Name(), "README") && !strings.HasPrefix(e.Name(), "LICENSE") {
+			known := slices.Contains([]string{o.Type.Name + ".yaml", archive.FilesFolder,
+				archive.TreesFolder, archive.PictureFile}, e.Name())
+			if !known && e.Name()[0] != '.' && !strings.HasPrefix(e.Name(), "README") &&
+				!strings.HasPrefix(e.Name(), "LICENSE") {
 				r.tree.ignored = append(r.tree.ignored, path.Join(n.folder, e.Name()))
 			}
 		}
@@ -278,7 +283,8 @@ func (r *siteReader) addContents(o *Object, n *node) error {
 			continue
 		}
 		if o.Contents[archive.FilesFolder+"/"+name] != nil {
-			r.add(cmp.Or(n.get("files").find(name), n), "file %q has a content here, and one in %s/%s: keep one", name, n.folder, archive.FilesFolder)
+			r.add(cmp.Or(n.get("files").find(name), n), "file %q has a content here, and one in %s/%s: keep one",
+				name, n.folder, archive.FilesFolder)
 		}
 		o.Contents[archive.FilesFolder+"/"+name] = []byte(content)
 	}
@@ -349,11 +355,13 @@ func (o *Object) validate(how SiteOptions) error {
 	return how.CheckTemplates(app, contents)
 }
 
-// isInline reports whether a content is sent in the document of its object: those of a site in format 2 are, unless they are binary or large.
+// isInline reports whether a content is sent in the document of its object: those of a site in format 2 are, unless
+// they are binary or large.
 func (o *Object) isInline(content string) bool {
 	const most = 64 << 10
 	b := o.Contents[content]
-	return o.whole && fmt.Sprint(o.Doc.Get("format")) == "2" && path.Dir(content) == archive.FilesFolder && b != nil && len(b) <= most && utf8.Valid(b)
+	return o.whole && fmt.Sprint(o.Doc.Get("format")) == "2" && path.Dir(content) == archive.FilesFolder &&
+		b != nil && len(b) <= most && utf8.Valid(b)
 }
 
 // withInlineContents returns a copy of a document of the object, with the contents that are sent in it.

@@ -77,7 +77,9 @@ func (f *fetcher) trees(ctx context.Context, o *Object) error {
 func (a *applier) uploadTrees(ctx context.Context) error {
 	o := a.d.local
 	for _, name := range slices.Sorted(maps.Keys(o.trees)) {
-		if a.d.Action == Update && !slices.ContainsFunc(a.d.Fields, func(f Field) bool { return f.list == treePart && f.item == name }) {
+		if a.d.Action == Update && !slices.ContainsFunc(a.d.Fields, func(f Field) bool {
+			return f.list == treePart && f.item == name
+		}) {
 			continue
 		}
 		packed, err := o.trees[name].Pack()

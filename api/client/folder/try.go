@@ -14,10 +14,17 @@ import (
 	"github.com/muster-hq/muster/fsm/model/ordered"
 )
 
-// Try does a dry run of each write of Apply, and returns the first refusal that Apply would get, too. The server tries each write
-// on its current state, so a refusal does not count if an earlier step may remove its cause. report, unless nil, is called for each
-// write with its plan, or with nil if it could not be tried.
-func Try(ctx context.Context, c *client.Client, org string, all []Difference, prune bool, report func(d *Difference, p *client.PlanError)) error {
+// Try does a dry run of each write of Apply, and returns the first refusal that Apply would get, too. The server tries
+// each write on its current state, so a refusal does not count if an earlier step may remove its cause. report, unless
+// nil, is called for each write with its plan, or with nil if it could not be tried.
+func Try(
+	ctx context.Context,
+	c *client.Client,
+	org string,
+	all []Difference,
+	prune bool,
+	report func(d *Difference, p *client.PlanError),
+) error {
 	t := &trial{report: report, names: map[string]bool{}, changed: map[string]*Difference{}}
 	for i := range all {
 		d := &all[i]
@@ -53,7 +60,8 @@ func (t *trial) hasNewOwner(d *Difference) bool {
 
 func (t *trial) record(d *Difference) {
 	t.changed[d.Path] = d
-	if d.local != nil && (d.Action == Create || !slices.Contains([]string{"organization", "environment", "host"}, d.local.Type.Name)) {
+	if d.local != nil &&
+		(d.Action == Create || !slices.Contains([]string{"organization", "environment", "host"}, d.local.Type.Name)) {
 		t.names[d.local.name] = true
 	}
 	for _, o := range []*Object{d.local, d.server} {
@@ -62,7 +70,9 @@ func (t *trial) record(d *Difference) {
 		}
 		for _, list := range []string{"parameters", "settings"} {
 			for name, item := range items(o.Doc, list) {
-				written := d.Action != Update || slices.ContainsFunc(d.Fields, func(f Field) bool { return f.list == list && f.item == name })
+				written := d.Action != Update || slices.ContainsFunc(d.Fields, func(f Field) bool {
+					return f.list == list && f.item == name
+				})
 				if key, ok := item.Get("key").(string); ok && written && (item.Get("schema") != nil || item.Get("link") != nil) {
 					t.names[key] = true // it may restrict other settings of this key
 				}
@@ -85,7 +95,8 @@ func (t *trial) judge(d *Difference, err error) error {
 	return nil
 }
 
-// dependsOnEarlier reports whether an earlier step may decide if a write is accepted. Objects refer to one another only by name.
+// dependsOnEarlier reports whether an earlier step may decide if a write is accepted. Objects refer to one another only
+// by name.
 func (t *trial) dependsOnEarlier(d *Difference) bool {
 	if d.Action == Delete {
 		return t.releases(d)
@@ -186,7 +197,9 @@ func (d *Difference) validate(prune bool) error {
 			doc.SetValueForKey(list, all)
 		}
 	}
-	if slices.ContainsFunc(archive.MaskedFields("", doc), func(at string) bool { return !strings.HasPrefix(at, "parameters/") }) {
+	if slices.ContainsFunc(archive.MaskedFields("", doc), func(at string) bool {
+		return !strings.HasPrefix(at, "parameters/")
+	}) {
 		return nil // a mask may not be a valid value
 	}
 	app, err := model.Decode[model.Application](model.ToJSON(doc))

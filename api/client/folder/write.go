@@ -17,9 +17,13 @@ import (
 	"github.com/muster-hq/muster/fsm/model/ordered"
 )
 
-// each calls file for each file of the tree, folder for each collection, and tree for each tree of an application, in the order of
-// creation.
-func (t *Tree) each(file func(name string, content []byte) error, folder func(name string) error, tree func(name string, t *filetree.Tree) error) error {
+// each calls file for each file of the tree, folder for each collection, and tree for each tree of an application, in
+// the order of creation.
+func (t *Tree) each(
+	file func(name string, content []byte) error,
+	folder func(name string) error,
+	tree func(name string, t *filetree.Tree) error,
+) error {
 	layout := archive.NewLayout()
 	for _, o := range t.Objects {
 		if err := writeDocument(o.file, o.Doc, file); err != nil {
@@ -98,15 +102,19 @@ func (t *Tree) Pack(w io.Writer) error {
 	return out.Close()
 }
 
-// Write writes the tree to a folder, and creates it if necessary. If the folder is not empty, it returns model.Conflict, unless
-// replace is true: then it first removes the files of an earlier export, and keeps others. private makes the files readable only
-// by their owner, for trees with secrets.
+// Write writes the tree to a folder, and creates it if necessary. If the folder is not empty, it returns
+// model.Conflict, unless replace is true: then it first removes the files of an earlier export, and keeps others.
+// private makes the files readable only by their owner, for trees with secrets.
 func (t *Tree) Write(dir string, replace, private bool) error {
 	return writeFolder(dir, replace, private, t.each)
 }
 
 // writeFolder is Write for the files, folders and trees with which each calls its arguments.
-func writeFolder(dir string, replace, private bool, each func(func(string, []byte) error, func(string) error, func(string, *filetree.Tree) error) error) error {
+func writeFolder(
+	dir string,
+	replace, private bool,
+	each func(func(string, []byte) error, func(string) error, func(string, *filetree.Tree) error) error,
+) error {
 	fileMode := fs.FileMode(0o644)
 	dirMode := fs.FileMode(0o755)
 	if private {
@@ -131,7 +139,8 @@ func writeFolder(dir string, replace, private bool, each func(func(string, []byt
 		}
 		f, err := root.OpenFile(name, os.O_WRONLY|os.O_CREATE|os.O_EXCL, fileMode)
 		if errors.Is(err, fs.ErrExist) {
-			return model.Errorf(model.Conflict, "%s exists already: two names are the same to this file system", path.Join(dir, name))
+			return model.Errorf(model.Conflict, "%s exists already: two names are the same to this file system",
+				path.Join(dir, name))
 		}
 		if err != nil {
 			return err
@@ -153,7 +162,8 @@ func clearFolder(root *os.Root, replace bool) error {
 		return fmt.Errorf("read the folder: %w", err)
 	}
 	if !replace && slices.ContainsFunc(entries, func(e fs.DirEntry) bool { return !isForeign(e.Name()) }) {
-		return model.Errorf(model.Conflict, "%s is not empty: choose another folder, or replace what it holds (--force)", root.Name())
+		return model.Errorf(model.Conflict, "%s is not empty: choose another folder, or replace what it holds (--force)",
+			root.Name())
 	}
 	layout := archive.NewLayout()
 	ours := []string{archive.Definition}

@@ -27,6 +27,8 @@ func limitProcess() error {
 	limit := func(resource int, n uint64) error {
 		return syscall.Setrlimit(resource, &syscall.Rlimit{Cur: n, Max: n})
 	}
-	_ = os.WriteFile("/proc/self/oom_score_adj", []byte("1000"), 0) // optional: on a small machine the worker dies, not the server
-	return errors.Join(limit(syscall.RLIMIT_DATA, usedKiB<<10+views.MaxMemory), limit(syscall.RLIMIT_CPU, maxProcessorSeconds), limit(syscall.RLIMIT_CORE, 0))
+	// optional: on a small machine the worker dies, not the server
+	_ = os.WriteFile("/proc/self/oom_score_adj", []byte("1000"), 0)
+	return errors.Join(limit(syscall.RLIMIT_DATA, usedKiB<<10+views.MaxMemory),
+		limit(syscall.RLIMIT_CPU, maxProcessorSeconds), limit(syscall.RLIMIT_CORE, 0))
 }

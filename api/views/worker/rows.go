@@ -36,9 +36,12 @@ func (o keyOrder) selectRows(rows []row, job views.Job) []row {
 	start := parseKey(job.StartKey)
 	end := parseKey(job.EndKey)
 	rows = slices.DeleteFunc(rows, func(r row) bool {
-		return (job.StartKey != "" && direction*o.compare(r.key, start) < 0) || (job.EndKey != "" && direction*o.compare(r.key, end) > 0)
+		return (job.StartKey != "" && direction*o.compare(r.key, start) < 0) ||
+			(job.EndKey != "" && direction*o.compare(r.key, end) > 0)
 	})
-	slices.SortStableFunc(rows, func(a, b row) int { return direction * cmp.Or(o.compare(a.key, b.key), cmp.Compare(a.ID, b.ID)) })
+	slices.SortStableFunc(rows, func(a, b row) int {
+		return direction * cmp.Or(o.compare(a.key, b.key), cmp.Compare(a.ID, b.ID))
+	})
 	return rows
 }
 
@@ -58,8 +61,8 @@ type keyOrder struct{ strings *collate.Collator }
 
 func newKeyOrder() keyOrder { return keyOrder{collate.New(language.Und)} }
 
-// compare orders keys as CouchDB does: null, false, true, numbers, strings, lists, objects. Strings follow the Unicode Collation
-// Algorithm: _, 1, a, A, e, é, z.
+// compare orders keys as CouchDB does: null, false, true, numbers, strings, lists, objects. Strings follow the Unicode
+// Collation Algorithm: _, 1, a, A, e, é, z.
 func (o keyOrder) compare(a, b any) int {
 	if c := cmp.Compare(typeRank(a), typeRank(b)); c != 0 {
 		return c

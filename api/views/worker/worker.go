@@ -1,4 +1,5 @@
-// Package worker is the process in which the JavaScript of a view runs. The functions can reach neither files nor the network.
+// Package worker is the process in which the JavaScript of a view runs. The functions can reach neither files nor the
+// network.
 package worker
 
 import (
@@ -26,7 +27,8 @@ var prelude string
 
 const maxCallDepth = 1000
 
-var errTooMuch = fmt.Errorf("the view has more than %d rows or %d MiB: emit less, or select fewer hosts", views.MaxRows, views.MaxOutput>>20)
+var errTooMuch = fmt.Errorf("the view has more than %d rows or %d MiB: emit less, or select fewer hosts",
+	views.MaxRows, views.MaxOutput>>20)
 
 // Main limits the resources of this process for good, and computes one job.
 func Main(stdin io.Reader, stdout io.Writer) {
@@ -110,7 +112,8 @@ func newEngine(job views.Job) (*engine, error) {
 		}
 		return f
 	}
-	e.stringify, e.parse, e.defineField = compile("", "JSON.stringify"), compile("", "JSON.parse"), compile("", "_defineField")
+	e.stringify, e.parse, e.defineField = compile("", "JSON.stringify"), compile("",
+		"JSON.parse"), compile("", "_defineField")
 	for _, name := range slices.Sorted(maps.Keys(job.Views)) {
 		var reducer goja.Callable
 		mapper := compile(name+"/map.js", job.Views[name].Map)
@@ -170,7 +173,8 @@ func (e *engine) mapAll(input *gob.Decoder) (warnings []string, err error) {
 		}
 	}
 	if failed > 0 {
-		warnings = append(warnings, fmt.Sprintf("%d host(s) are left out because the map function failed, first for %s", failed, first))
+		warnings = append(warnings,
+			fmt.Sprintf("%d host(s) are left out because the map function failed, first for %s", failed, first))
 	}
 	return warnings, nil
 }

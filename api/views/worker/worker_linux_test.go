@@ -30,7 +30,10 @@ func query(t *testing.T, view model.View, job views.Job, timeout time.Duration) 
 	for i, facts := range []string{`{"os":"debian","cpus":10}`, `{"os":"Rocky","cpus":4}`, `{"os":"debian","cpus":2}`} {
 		docs = append(docs, views.Document{ID: fmt.Sprint("h", i), Fields: map[string][]byte{"facts": []byte(facts)}})
 	}
-	result, err := views.Runner{Command: []string{"/proc/self/exe", views.WorkerArgument}, Timeout: timeout}.Run(t.Context(), job, slices.Values(docs))
+	result, err := views.Runner{
+		Command: []string{"/proc/self/exe", views.WorkerArgument},
+		Timeout: timeout,
+	}.Run(t.Context(), job, slices.Values(docs))
 	if err != nil {
 		return fmt.Sprint(model.CodeOf(err), ": ", err)
 	}
@@ -49,21 +52,47 @@ func TestViewsFollowCouchDB(t *testing.T) {
 		want            string
 	}{
 		"order": {byOS, "", views.Job{}, `h2["debian",2]=2 h0["debian",10]=10 h1["Rocky",4]=4.`},
-		"range": {byOS, "", views.Job{StartKey: `["debian",{}]`, EndKey: `["debian",3]`, Descending: true}, `h0["debian",10]=10.`},
-		"group": {byOS, "function(k, v, again) { return [k[0][1], sum(v), again]; }", views.Job{GroupLevel: 1}, `["debian"]=["h2",12,false] ["Rocky"]=["h1",4,false].`},
-		"accents": {`doc => doc.facts.cpus == 2 && ["zoo", "é", "f", "E", "e", "ž", "~", "1", "_"].forEach(k => emit(k, 0))`, "", views.Job{StartKey: "~", EndKey: "z"},
-			`h2"~"=0 h2"1"=0 h2"e"=0 h2"E"=0 h2"é"=0 h2"f"=0.`},
-		"stats":          {byOS, "_stats", views.Job{}, `null={"sum":16,"count":3,"min":2,"max":10,"sumsqr":120}.`},
-		"sum":            {"doc => emit(null, [1, doc.facts.cpus])", "_sum", views.Job{}, `null=[3,16].`},
-		"whole document": {"function(doc) { emit(doc.facts.os, doc) }", "", views.Job{StartKey: "Rocky"}, `h1"Rocky"={"facts":{"os":"Rocky","cpus":4}}.`},
-		"exception":      {"function(doc) { emit(typeof require); if (doc.facts.cpus > 2) doc.no.field }", "", views.Job{}, `h2"undefined"=null 2 host(s) are left out`},
-		"syntax":         {"function(doc) {\n emit(; }", "", views.Job{}, "invalid: SyntaxError: Unexpected token ; at d/views/v/map.js:2"},
-		"no function":    {byOS, "1", views.Job{}, "invalid: d/views/v/reduce.js is not a function"},
-		"source map":     {"function() { emit(eval('1\\n//# sourceMappingURL=/etc/passwd')) }", "_count", views.Job{}, "null=3."},
+		"range": {
+			byOS, "", views.Job{StartKey: `["debian",{}]`, EndKey: `["debian",3]`, Descending: true}, `h0["debian",10]=10.`,
+		},
+		"group": {
+			byOS,
+			"function(k, v, again) { return [k[0][1], sum(v), again]; }",
+			views.Job{GroupLevel: 1},
+			`["debian"]=["h2",12,false] ["Rocky"]=["h1",4,false].`,
+		},
+		"accents": {
+			`doc => doc.facts.cpus == 2 && ["zoo", "é", "f", "E", "e", "ž", "~", "1", "_"].forEach(k => emit(k, 0))`,
+			"",
+			views.Job{StartKey: "~", EndKey: "z"},
+			`h2"~"=0 h2"1"=0 h2"e"=0 h2"E"=0 h2"é"=0 h2"f"=0.`,
+		},
+		"stats": {byOS, "_stats", views.Job{}, `null={"sum":16,"count":3,"min":2,"max":10,"sumsqr":120}.`},
+		"sum":   {"doc => emit(null, [1, doc.facts.cpus])", "_sum", views.Job{}, `null=[3,16].`},
+		"whole document": {
+			"function(doc) { emit(doc.facts.os, doc) }",
+			"",
+			views.Job{StartKey: "Rocky"},
+			`h1"Rocky"={"facts":{"os":"Rocky","cpus":4}}.`,
+		},
+		"exception": {
+			"function(doc) { emit(typeof require); if (doc.facts.cpus > 2) doc.no.field }",
+			"",
+			views.Job{},
+			`h2"undefined"=null 2 host(s) are left out`,
+		},
+		"syntax": {
+			"function(doc) {\n emit(; }", "", views.Job{}, "invalid: SyntaxError: Unexpected token ; at d/views/v/map.js:2",
+		},
+		"no function": {byOS, "1", views.Job{}, "invalid: d/views/v/reduce.js is not a function"},
+		"source map": {
+			"function() { emit(eval('1\\n//# sourceMappingURL=/etc/passwd')) }", "_count", views.Job{}, "null=3.",
+		},
 	} {
 		t.Run(name, func(t *testing.T) {
 			t.Parallel()
-			if got := query(t, model.View{Map: c.mapper, Reduce: c.reducer}, c.job, time.Minute); !strings.HasPrefix(got, c.want) {
+			if got := query(t, model.View{Map: c.mapper, Reduce: c.reducer}, c.job,
+				time.Minute); !strings.HasPrefix(got, c.want) {
 				t.Errorf("got %s\nwant %s", got, c.want)
 			}
 		})
@@ -86,7 +115,8 @@ func TestHostileViewsAreStopped(t *testing.T) {
 		{"function f() { f() }", time.Minute, "nests more than"},
 		{"function() { for (var s = 'x'.repeat(1e6);;) try { emit(1, s) } catch (e) {} }", time.Minute, "emit less"},
 	} {
-		if got := query(t, model.View{Map: c.source}, views.Job{}, c.timeout); !strings.HasPrefix(got, "invalid") || !strings.Contains(got, c.want) {
+		if got := query(t, model.View{Map: c.source}, views.Job{}, c.timeout); !strings.HasPrefix(got, "invalid") ||
+			!strings.Contains(got, c.want) {
 			t.Errorf("%s: %.200s, want %q", c.source, got, c.want)
 		}
 	}

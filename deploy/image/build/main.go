@@ -1,4 +1,5 @@
-// Build writes the archive of Muster's container image, and prints the image's name. SOURCE_DATE_EPOCH sets the time of its files.
+// Build writes the archive of Muster's container image, and prints the image's name. SOURCE_DATE_EPOCH sets the time of
+// its files.
 package main
 
 import (

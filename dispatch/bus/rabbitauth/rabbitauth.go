@@ -24,7 +24,8 @@ func Handler(policy *bus.Policy, log *slog.Logger) http.Handler {
 	}
 	mux := http.NewServeMux()
 	bounds := limits.Default()
-	queues := limits.NewRates(bounds.LoginsPerUser, bounds.ConnectionsPerToken) // that machines declare to enroll, by token
+	// That machines declare to enroll, by token.
+	queues := limits.NewRates(bounds.LoginsPerUser, bounds.ConnectionsPerToken)
 	handle := func(pattern string, allowed func(r *http.Request) bool) {
 		mux.HandleFunc("POST "+pattern, func(w http.ResponseWriter, r *http.Request) {
 			r.Body = http.MaxBytesReader(w, r.Body, maxForm)

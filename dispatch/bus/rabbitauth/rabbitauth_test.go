@@ -59,7 +59,8 @@ func TestHandler(t *testing.T) {
 		c.Set(key, value)
 		return c
 	}
-	topic := form("username", "agent.1", "vhost", "/", "resource", "topic", "name", "muster.agents", "permission", "write", "routing_key", "agent.1.reply")
+	topic := form("username", "agent.1", "vhost", "/", "resource", "topic", "name", "muster.agents",
+		"permission", "write", "routing_key", "agent.1.reply")
 	for _, c := range []struct {
 		name, path string
 		form       url.Values
@@ -93,7 +94,8 @@ func TestHandler(t *testing.T) {
 			}
 		})
 	}
-	if text := logged.String(); strings.Contains(text, good) || strings.Contains(text, "secret-word") || !strings.Contains(text, "agent.2") {
+	if text := logged.String(); strings.Contains(text, good) || strings.Contains(text, "secret-word") ||
+		!strings.Contains(text, "agent.2") {
 		t.Errorf("log: %s", text)
 	}
 }
@@ -104,7 +106,8 @@ func TestHandlerRefusesOtherRequests(t *testing.T) {
 		method, path, body string
 		want               int
 	}{
-		{http.MethodGet, "/user?username=agent.1&password=x", "", http.StatusMethodNotAllowed}, // the password would be in the URL
+		// The password would be in the URL.
+		{http.MethodGet, "/user?username=agent.1&password=x", "", http.StatusMethodNotAllowed},
 		{http.MethodPost, "/other", "", http.StatusNotFound},
 		{http.MethodPost, "/user", "username=" + strings.Repeat("x", 20<<10), http.StatusBadRequest},
 		{http.MethodPost, "/user", "username=%zz", http.StatusBadRequest},
@@ -130,8 +133,13 @@ func TestHandlerRefusesOtherRequests(t *testing.T) {
 func TestTokenHolderCannotDeclareManyQueues(t *testing.T) {
 	h := rabbitauth.Handler(bus.NewPolicy(oneKey{}, bus.PolicyOptions{}), nil)
 	declare := func(token string, n int) int {
-		form := url.Values{"username": {"enroll." + token}, "vhost": {"/"}, "resource": {"queue"}, "permission": {"configure"},
-			"name": {fmt.Sprintf("enroll.%s.m%d", token, n)}}
+		form := url.Values{
+			"username":   {"enroll." + token},
+			"vhost":      {"/"},
+			"resource":   {"queue"},
+			"permission": {"configure"},
+			"name":       {fmt.Sprintf("enroll.%s.m%d", token, n)},
+		}
 		r := httptest.NewRequest(http.MethodPost, "/resource", strings.NewReader(form.Encode()))
 		r.Header.Set("Content-Type", "application/x-www-form-urlencoded")
 		w := httptest.NewRecorder()

@@ -215,8 +215,8 @@ func (b *Broker) Ctl(t testing.TB, args ...string) string {
 	return string(out)
 }
 
-// Shell runs a shell script with RabbitMQ's programs in its PATH. Its standard input is the orchestrator's password, once in each
-// line.
+// Shell runs a shell script with RabbitMQ's programs in its PATH. Its standard input is the orchestrator's password,
+// once in each line.
 func (b *Broker) Shell(t testing.TB, script string) {
 	t.Helper()
 	cmd := exec.Command("sh", "-e", "-c", script)

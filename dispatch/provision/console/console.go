@@ -1,7 +1,7 @@
 // Package console records the serial output of machines in the leader's memory.
 //
-// A console allows one reader and costs a connection. So it is recorded only while a driver works on the machine or somebody reads it,
-// and for a while afterwards. Secrets are masked before output is kept.
+// A console allows one reader and costs a connection. So it is recorded only while a driver works on the machine or
+// somebody reads it, and for a while afterwards. Secrets are masked before output is kept.
 package console
 
 import (
@@ -181,8 +181,8 @@ func last(text []byte, n int) []byte {
 	return text
 }
 
-// Read returns the output of a host's machine after a cursor, and the cursor after that. For an unknown cursor, such as one of another
-// leader, it returns all that is kept. Errors: NotFound, Conflict (the machine has no console).
+// Read returns the output of a host's machine after a cursor, and the cursor after that. For an unknown cursor, such as
+// one of another leader, it returns all that is kept. Errors: NotFound, Conflict (the machine has no console).
 func (r *Recorder) Read(hostID, after string) (text, cursor string, err error) {
 	view := r.local()
 	i, ok := state.Get[model.InstanceRow](view, hostID)

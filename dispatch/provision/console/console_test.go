@@ -66,16 +66,29 @@ func withRig(t *testing.T, machines int, test func(t *testing.T, r *rig)) {
 		r.update(func(tx *state.Tx) error {
 			org := must(orchestrate.CreateOrganization(tx, model.Organization{Name: "acme"}, "", true))
 			secret := model.Setting{Key: "pw", Value: json.RawMessage(`"s3cret"`), Schema: json.RawMessage(`{"secret":true}`)}
-			env = must(orchestrate.CreateEnvironment(tx, org.ID, model.Environment{Name: "Dev", Settings: []model.Setting{secret}}))
+			env = must(orchestrate.CreateEnvironment(tx, org.ID, model.Environment{
+				Name:     "Dev",
+				Settings: []model.Setting{secret},
+			}))
 			return nil
 		})
 		for n := range machines {
 			r.update(func(tx *state.Tx) error {
 				doc := must(model.Decode[model.Host](fmt.Appendf(nil, `{"name": "vm%d", "platform": "Demo Platform"}`, n)))
 				host := must(orchestrate.CreateHost(tx, env.OrgID, env.ID, doc))
-				i := &model.InstanceRow{ID: model.NewID(), OrgID: env.OrgID, HostID: host.ID, Handle: "h", State: model.InstanceStarting}
+				i := &model.InstanceRow{
+					ID:     model.NewID(),
+					OrgID:  env.OrgID,
+					HostID: host.ID,
+					Handle: "h",
+					State:  model.InstanceStarting,
+				}
 				r.machines = append(r.machines[:n], i)
-				return errors.Join(state.Put(tx, i), state.Put(tx, &model.MachineWork{InstanceID: i.ID, OrgID: i.OrgID, HostID: i.HostID}))
+				return errors.Join(state.Put(tx, i), state.Put(tx, &model.MachineWork{
+					InstanceID: i.ID,
+					OrgID:      i.OrgID,
+					HostID:     i.HostID,
+				}))
 			})
 		}
 		r.Recorder = console.New(r.db.Local, r)
@@ -152,7 +165,13 @@ func TestConsoleIsOpenOnlyWhileItIsNeeded(t *testing.T) {
 		r.prints <- "boot\n"
 		r.expectOpen(time.Hour, 1)
 		r.update(func(tx *state.Tx) error {
-			return state.Put(tx, &model.MachineWork{InstanceID: i.ID, OrgID: i.OrgID, HostID: i.HostID, Failed: true, Console: "no disk\n"})
+			return state.Put(tx, &model.MachineWork{
+				InstanceID: i.ID,
+				OrgID:      i.OrgID,
+				HostID:     i.HostID,
+				Failed:     true,
+				Console:    "no disk\n",
+			})
 		})
 		r.expectOpen(3*time.Minute, 0)
 		if got, _ := r.read(""); got != "boot\n\n--- saved when provisioning failed ---\nno disk\n" {

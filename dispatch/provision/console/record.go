@@ -16,7 +16,8 @@ const (
 	maxPending = 16 << 10 // bytes that are taken from a machine between two flushes
 	maxChunk   = 4 << 10
 
-	// An unfinished line may end within a secret, so it is shown only after a pause. A prompt, which ends with a space, needs a shorter one.
+	// An unfinished line may end within a secret, so it is shown only after a pause. A prompt, which ends with a space,
+	// needs a shorter one.
 	promptPause = 500 * time.Millisecond
 	wordPause   = 5 * time.Second
 
@@ -82,7 +83,8 @@ func (r *Recorder) record(ctx context.Context, rec *recording) {
 	}
 }
 
-// complete returns how many bytes of output can be masked without what follows, when the machine has been silent for a time.
+// complete returns how many bytes of output can be masked without what follows, when the machine has been silent for a
+// time.
 func complete(pending []byte, silent time.Duration) int {
 	if silent >= wordPause || (silent >= promptPause && bytes.HasSuffix(pending, []byte(" "))) {
 		return len(pending)
@@ -96,7 +98,8 @@ func complete(pending []byte, silent time.Duration) int {
 	return len(pending)
 }
 
-// keepOpen copies the console to output, and opens it again whenever the machine has restarted or the connection was lost.
+// keepOpen copies the console to output, and opens it again whenever the machine has restarted or the connection was
+// lost.
 func (r *Recorder) keepOpen(ctx context.Context, rec *recording, output chunks) {
 	for attempt := 0; ctx.Err() == nil; pause(ctx, reopenEvery) {
 		view := r.local()

@@ -1,5 +1,6 @@
-// Package framed adds to a connection what proxies and load balancers take away: it notices a dead peer within seconds, closes one
-// direction at a time, and distinguishes the end of the data from a lost connection. See dispatch/stream/DESIGN.md.
+// Package framed adds to a connection what proxies and load balancers take away: it notices a dead peer within seconds,
+// closes one direction at a time, and distinguishes the end of the data from a lost connection. See
+// dispatch/stream/DESIGN.md.
 package framed
 
 import (
@@ -33,8 +34,8 @@ const (
 // ErrLost is wrapped by the errors of a Conn whose peer has died or cannot be reached.
 var ErrLost = errors.New("the stream was lost")
 
-// Conn is one end of a stream. Read returns io.EOF only if the peer has closed its end and all its data was read. Conn is safe for
-// concurrent use.
+// Conn is one end of a stream. Read returns io.EOF only if the peer has closed its end and all its data was read. Conn
+// is safe for concurrent use.
 type Conn struct {
 	raw net.Conn
 	// Pipes lie between the user and raw, so that a deadline of the user never cuts a frame.
@@ -89,13 +90,15 @@ func (c *Conn) explain(err error) error {
 // CloseWrite makes the peer read io.EOF after what was written. The peer can still write.
 func (c *Conn) CloseWrite() error { return c.write.Close() }
 
-// Close closes both directions without waiting. What was written is still delivered, for up to 30 seconds; Done reports the end.
+// Close closes both directions without waiting. What was written is still delivered, for up to 30 seconds; Done reports
+// the end.
 func (c *Conn) Close() error {
 	c.closeOnce.Do(func() { close(c.closed) })
 	return errors.Join(c.read.Close(), c.write.Close())
 }
 
-// Abort ends the stream at once. Reads and writes return an error that wraps cause and ErrLost, and the peer gets ErrLost.
+// Abort ends the stream at once. Reads and writes return an error that wraps cause and ErrLost, and the peer gets
+// ErrLost.
 func (c *Conn) Abort(cause error) { c.end(cause) }
 
 // Done returns a channel that is closed when the underlying connection is.
@@ -160,7 +163,8 @@ func (c *Conn) receive() error {
 	}
 }
 
-// fill is like io.ReadFull, and resets the count of watch. Every byte is a sign of life, since a frame may take long on a slow link.
+// fill is like io.ReadFull, and resets the count of watch. Every byte is a sign of life, since a frame may take long on
+// a slow link.
 func (c *Conn) fill(p []byte) error {
 	defer c.silence.Store(-1)
 	for len(p) > 0 {
@@ -198,7 +202,8 @@ func (c *Conn) send() {
 			return
 		}
 	}
-	// The peer closes the connection, not this end: a socket that is closed with unread pings discards what it has not sent yet.
+	// The peer closes the connection, not this end: a socket that is closed with unread pings discards what it has not
+	// sent yet.
 	for kind, closed := byte(kindEOF), c.closed; frame(kind, 0); {
 		select {
 		case <-closed:
@@ -212,8 +217,8 @@ func (c *Conn) send() {
 	}
 }
 
-// watch ends a stream whose peer is silent, or does not finish after Close. It counts ticks, so that a pause of this process does
-// not count against the peer.
+// watch ends a stream whose peer is silent, or does not finish after Close. It counts ticks, so that a pause of this
+// process does not count against the peer.
 func (c *Conn) watch() {
 	ticker := time.NewTicker(pingEvery)
 	defer ticker.Stop()

@@ -27,14 +27,20 @@ func tcpPair(t *testing.T) (a, b net.Conn) {
 	if err != nil {
 		t.Fatal(err)
 	}
-	t.Cleanup(func() { a.Close(); b.Close() })
+	t.Cleanup(func() {
+		a.Close()
+		b.Close()
+	})
 	return a, b
 }
 
 func pipePair(*testing.T) (a, b net.Conn) { return net.Pipe() }
 
 // eachRoute runs a test with the ends of a direct stream, and with those of a relayed one.
-func eachRoute(t *testing.T, test func(t *testing.T, ends func(*testing.T, func(*testing.T) (a, b net.Conn)) (a, b *framed.Conn))) {
+func eachRoute(
+	t *testing.T,
+	test func(t *testing.T, ends func(*testing.T, func(*testing.T) (a, b net.Conn)) (a, b *framed.Conn)),
+) {
 	t.Run("direct", func(t *testing.T) {
 		test(t, func(t *testing.T, pair func(*testing.T) (a, b net.Conn)) (*framed.Conn, *framed.Conn) {
 			a, b := pair(t)

@@ -7,8 +7,8 @@ import (
 	"time"
 )
 
-// Join copies between two connections until both directions have ended or one connection has, and then closes both. It passes on
-// the end of one direction to a connection that has CloseWrite, and a loss to one that is a Conn.
+// Join copies between two connections until both directions have ended or one connection has, and then closes both. It
+// passes on the end of one direction to a connection that has CloseWrite, and a loss to one that is a Conn.
 func Join(a, b net.Conn) {
 	var wg sync.WaitGroup
 	wg.Go(func() { relay(a, b) })

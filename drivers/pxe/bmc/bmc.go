@@ -1,5 +1,5 @@
-// Package bmc controls the power and the boot device of a physical machine through its baseboard management controller (BMC),
-// by IPMI or Redfish. DESIGN.md explains the design.
+// Package bmc controls the power and the boot device of a physical machine through its baseboard management controller
+// (BMC), by IPMI or Redfish. DESIGN.md explains the design.
 package bmc
 
 import (
@@ -47,8 +47,8 @@ type protocol interface {
 	with(ctx context.Context, do func(session) error) error
 }
 
-// BMC is the controller of one machine. Each method opens its own connection, and returns within 30 seconds. Errors name the setting to
-// change. They are final if the BMC refuses the credentials or the request.
+// BMC is the controller of one machine. Each method opens its own connection, and returns within 30 seconds. Errors
+// name the setting to change. They are final if the BMC refuses the credentials or the request.
 type BMC struct{ protocol protocol }
 
 // New returns the BMC that the settings of a call describe, or nil if they have none. It does not contact the BMC.
@@ -93,14 +93,20 @@ func Parameters() []model.Parameter {
 	const text = `{"type":"string"}`
 	var all []model.Parameter
 	for _, p := range []struct{ key, name, value, schema, description string }{
-		{KeyType, "Power control", `"none"`, `{"type":"string","enum":["none","ipmi","redfish"]}`, "protocol of the BMC; with none, a person turns the machine on"},
+		{KeyType, "Power control", `"none"`, `{"type":"string","enum":["none","ipmi","redfish"]}`,
+			"protocol of the BMC; with none, a person turns the machine on"},
 		{KeyAddress, "BMC address", `""`, text, "HOST or HOST:PORT; for Redfish also the URL of a system"},
 		{KeyUser, "BMC user", `""`, text, "needs the role of an operator"},
 		{KeyPassword, "BMC password", `""`, `{"type":"string","secret":true}`, "the password of that user"},
-		{KeyCertificate, "BMC certificate", `""`, text, "for Redfish: sha256:FINGERPRINT of its certificate, or its CA as PEM; default: the CAs of the server"},
+		{KeyCertificate, "BMC certificate", `""`, text,
+			"for Redfish: sha256:FINGERPRINT of its certificate, or its CA as PEM; default: the CAs of the server"},
 	} {
 		all = append(all, model.Parameter{
-			Key: p.key, Name: p.name, Description: p.description, Value: json.RawMessage(p.value), Schema: json.RawMessage(p.schema),
+			Key:         p.key,
+			Name:        p.name,
+			Description: p.description,
+			Value:       json.RawMessage(p.value),
+			Schema:      json.RawMessage(p.schema),
 		})
 	}
 	return all
@@ -117,8 +123,8 @@ func (b *BMC) IsOn(ctx context.Context) (on bool, err error) {
 	return on, err
 }
 
-// Power begins an action, unless the machine is in its state already. Stop asks the operating system to shut down. Reboot resets the
-// machine without asking it, or starts it if it is off.
+// Power begins an action, unless the machine is in its state already. Stop asks the operating system to shut down.
+// Reboot resets the machine without asking it, or starts it if it is off.
 func (b *BMC) Power(ctx context.Context, a drivers.Action) error {
 	if a != drivers.Start && a != drivers.Stop && a != drivers.Off && a != drivers.Reboot {
 		return drivers.Final(fmt.Errorf("a BMC cannot %s a machine", a))

@@ -33,7 +33,10 @@ func callWith(settings map[string]string, pairs ...string) drivers.Call {
 	for ; len(pairs) > 1; pairs = pairs[2:] {
 		settings[pairs[0]] = pairs[1]
 	}
-	c := drivers.Call{Settings: map[string]json.RawMessage{}, Reach: drivers.Reach{Networks: []netip.Prefix{netip.MustParsePrefix("127.0.0.0/8")}}}
+	c := drivers.Call{
+		Settings: map[string]json.RawMessage{},
+		Reach:    drivers.Reach{Networks: []netip.Prefix{netip.MustParsePrefix("127.0.0.0/8")}},
+	}
 	for key, value := range settings {
 		c.Settings[key], _ = json.Marshal(value)
 	}
@@ -58,7 +61,8 @@ func must(t testing.TB, err error) {
 func wantFinding(t *testing.T, err error, setting string, final bool, text string) {
 	t.Helper()
 	all := drivers.Findings(err)
-	if len(all) != 1 || all[0].Setting != setting || drivers.IsFinal(err) != final || !strings.Contains(err.Error(), text) || strings.Contains(err.Error(), "s3cret") {
+	if len(all) != 1 || all[0].Setting != setting || drivers.IsFinal(err) != final ||
+		!strings.Contains(err.Error(), text) || strings.Contains(err.Error(), "s3cret") {
 		t.Errorf("got %v (final: %t), want %q about %s (final: %t)", err, drivers.IsFinal(err), text, setting, final)
 	}
 }
@@ -131,7 +135,9 @@ func TestPowerAndBootDeviceWithFakeRedfish(t *testing.T) {
 	ctx := t.Context()
 	b := open(t, f.Settings())
 	must(t, b.SetBoot(ctx, Network, "uefi"))
-	for _, a := range []drivers.Action{drivers.Off, drivers.Reboot, drivers.Start, drivers.Reboot, drivers.Stop, drivers.Stop} {
+	for _, a := range []drivers.Action{
+		drivers.Off, drivers.Reboot, drivers.Start, drivers.Reboot, drivers.Stop, drivers.Stop,
+	} {
 		must(t, b.Power(ctx, a))
 		if on, err := b.IsOn(ctx); err != nil || on != (a == drivers.Start || a == drivers.Reboot) {
 			t.Errorf("after %s: on is %t, %v", a, on, err)
@@ -142,7 +148,8 @@ func TestPowerAndBootDeviceWithFakeRedfish(t *testing.T) {
 		must(t, b.Power(ctx, a))
 	}
 	m := f.Machine()
-	if strings.Join(m.Resets, " ") != "On PowerCycle GracefulShutdown On PowerCycle ForceOff" || strings.Join(m.Boots, " ") != "Pxe None Hdd Hdd" || m.Mode != "UEFI" {
+	if strings.Join(m.Resets, " ") != "On PowerCycle GracefulShutdown On PowerCycle ForceOff" ||
+		strings.Join(m.Boots, " ") != "Pxe None Hdd Hdd" || m.Mode != "UEFI" {
 		t.Errorf("the BMC has %+v", m)
 	}
 	if err := b.Power(ctx, drivers.Pause); !drivers.IsFinal(err) {
@@ -166,12 +173,14 @@ func TestFakeRedfishGetsNoPasswordUntilItsCertificateIsTrusted(t *testing.T) {
 	t.Parallel()
 	f := bmctest.NewFakeRedfish(t)
 	for _, certificate := range []string{"", "sha256:" + strings.Repeat("0", 64)} {
-		wantFinding(t, query(t, open(t, f.Settings(), KeyCertificate, certificate)), KeyCertificate, true, f.Settings()[KeyCertificate])
+		wantFinding(t, query(t, open(t, f.Settings(), KeyCertificate, certificate)),
+			KeyCertificate, true, f.Settings()[KeyCertificate])
 	}
 	if n := f.Machine().Requests; n != 0 {
 		t.Errorf("the BMC got %d requests", n)
 	}
-	must(t, query(t, open(t, f.Settings(), KeyCertificate, string(pem.EncodeToMemory(&pem.Block{Type: "CERTIFICATE", Bytes: f.Certificate().Raw})))))
+	must(t, query(t, open(t, f.Settings(), KeyCertificate,
+		string(pem.EncodeToMemory(&pem.Block{Type: "CERTIFICATE", Bytes: f.Certificate().Raw})))))
 }
 
 func TestCertificateOfACAMustHaveTheName(t *testing.T) {
@@ -186,12 +195,18 @@ func TestCertificateOfACAMustHaveTheName(t *testing.T) {
 		must(t, err)
 		return c
 	}
-	ca := sign(&x509.Certificate{SerialNumber: big.NewInt(1), Subject: pkix.Name{CommonName: "CA"}, IsCA: true, BasicConstraintsValid: true}, nil)
+	ca := sign(&x509.Certificate{
+		SerialNumber:          big.NewInt(1),
+		Subject:               pkix.Name{CommonName: "CA"},
+		IsCA:                  true,
+		BasicConstraintsValid: true,
+	}, nil)
 	leaf := sign(&x509.Certificate{SerialNumber: big.NewInt(2), DNSNames: []string{"bmc1"}}, ca)
 	for _, host := range []string{"bmc1", "bmc2"} {
 		config, err := trust(host, string(pem.EncodeToMemory(&pem.Block{Type: "CERTIFICATE", Bytes: ca.Raw})))
 		must(t, err)
-		if err := config.VerifyConnection(tls.ConnectionState{PeerCertificates: []*x509.Certificate{leaf}}); (err == nil) != (host == "bmc1") {
+		if err := config.VerifyConnection(tls.ConnectionState{PeerCertificates: []*x509.Certificate{leaf}}); (err == nil) !=
+			(host == "bmc1") {
 			t.Errorf("%s: %v", host, err)
 		}
 	}
@@ -204,7 +219,9 @@ func TestCutConnectionToFakeRedfishIsTemporary(t *testing.T) {
 		f.Update(func(m *bmctest.Machine) { m.CutAfter = n })
 		b := open(t, f.Settings())
 		for _, call := range []func() error{
-			func() error { return b.SetBoot(t.Context(), Network, "") }, func() error { return b.Power(t.Context(), drivers.Start) },
+			func() error {
+				return b.SetBoot(t.Context(), Network, "")
+			}, func() error { return b.Power(t.Context(), drivers.Start) },
 		} {
 			if err := call(); err != nil {
 				wantFinding(t, err, KeyAddress, false, "")
@@ -231,7 +248,10 @@ func TestRedfishLinksAndRedirectsDoNotLeaveTheBMC(t *testing.T) {
 	defer server.Close()
 	member := `{"@odata.id": "` + other.URL + systemsPath + `/1"}`
 	for list, want := range map[string]string{
-		member: "status 307", member + "," + member: "has 2 systems", "": "no system", member + strings.Repeat(" ", maxResponse): "not from a Redfish service",
+		member:                "status 307",
+		member + "," + member: "has 2 systems",
+		"":                    "no system",
+		member + strings.Repeat(" ", maxResponse): "not from a Redfish service",
 	} {
 		members.Store(list)
 		wantFinding(t, query(t, open(t, other.Settings(), KeyAddress, server.URL)), KeyAddress, true, want)
@@ -284,7 +304,11 @@ func FuzzRedfish(f *testing.F) {
 			}
 			return &http.Response{StatusCode: status, Body: io.NopCloser(strings.NewReader(body))}, nil
 		})
-		for _, err := range []error{s.readSystem(t.Context()), s.power(t.Context(), drivers.Off), s.setBoot(t.Context(), Disk, "uefi")} {
+		for _, err := range []error{
+			s.readSystem(t.Context()),
+			s.power(t.Context(), drivers.Off),
+			s.setBoot(t.Context(), Disk, "uefi"),
+		} {
 			if err != nil && (len(err.Error()) > 4096 || (status >= 300 && strings.Contains(err.Error(), bmctest.Password))) {
 				t.Errorf("the error is too long, or has the password: %v", err)
 			}
@@ -318,12 +342,14 @@ func datagram(kind byte, payload string) []byte {
 
 // sessionOpened is the response that opens a session with SHA-1 and an algorithm of encryption.
 func sessionOpened(encryption string) []byte {
-	return datagram(0x11, "\x00\x00\x04\x00\xa3\xa2\xa1\xa0\x01\x00\x00\x00"+"\x00\x00\x00\x08\x01\x00\x00\x00"+"\x01\x00\x00\x08\x01\x00\x00\x00"+"\x02\x00\x00\x08"+encryption+"\x00\x00\x00")
+	return datagram(0x11, "\x00\x00\x04\x00\xa3\xa2\xa1\xa0\x01\x00\x00\x00"+"\x00\x00\x00\x08\x01\x00\x00\x00"+
+		"\x01\x00\x00\x08\x01\x00\x00\x00"+"\x02\x00\x00\x08"+encryption+"\x00\x00\x00")
 }
 
 func TestIPMIRefusesSessionWithoutEncryption(t *testing.T) {
 	t.Parallel()
-	s, err := newIPMISession(&replay{datagrams: [][]byte{sessionOpened("\x00")}}, credentials{bmctest.User, bmctest.Password})
+	s, err := newIPMISession(&replay{datagrams: [][]byte{sessionOpened("\x00")}},
+		credentials{bmctest.User, bmctest.Password})
 	must(t, err)
 	wantFinding(t, s.login(t.Context()), KeyAddress, true, "no encrypted session")
 }

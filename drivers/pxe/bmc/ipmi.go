@@ -110,8 +110,8 @@ func (s *ipmiSession) run(ctx context.Context, do func(session) error) (err erro
 	return do(s)
 }
 
-// login opens a session with cipher suite 17 or 3. The library's Connect would also accept suites without encryption, and does not
-// say why it failed.
+// login opens a session with cipher suite 17 or 3. The library's Connect would also accept suites without encryption,
+// and does not say why it failed.
 func (s *ipmiSession) login(ctx context.Context) error {
 	opened, err := s.client.WithCipherSuiteID(types.CipherSuiteID17).OpenSession(ctx)
 	if err != nil && ctx.Err() == nil { // some controllers ignore a suite that they lack
@@ -119,7 +119,8 @@ func (s *ipmiSession) login(ctx context.Context) error {
 	}
 	status, refused := errors.AsType[*types.RmcpStatusError](err)
 	if (refused && status.StatusCode() != types.RmcpStatusCodeNoResToCreateSess) ||
-		(err == nil && (opened.AuthAlg == 0 || opened.IntegrityAlg == 0 || types.CryptAlg(opened.CryptAlg) != types.CryptAlg_AES_CBC_128)) {
+		(err == nil &&
+			(opened.AuthAlg == 0 || opened.IntegrityAlg == 0 || types.CryptAlg(opened.CryptAlg) != types.CryptAlg_AES_CBC_128)) {
 		return drivers.Invalid(KeyAddress, "the BMC offers no encrypted session: enable its cipher suite 17 or 3")
 	}
 	if err == nil {
@@ -137,8 +138,8 @@ func (s *ipmiSession) login(ctx context.Context) error {
 // Dial implements the library's proxy.
 func (s *ipmiSession) Dial(_, _ string) (net.Conn, error) { return s, nil }
 
-// Read returns the next datagram. After the login the library decodes them in a goroutine of its own, where a panic would end the
-// process, so Read drops those that it cannot decode.
+// Read returns the next datagram. After the login the library decodes them in a goroutine of its own, where a panic
+// would end the process, so Read drops those that it cannot decode.
 func (s *ipmiSession) Read(p []byte) (int, error) {
 	for {
 		n, err := s.Conn.Read(p)
@@ -166,8 +167,10 @@ func (s *ipmiSession) isOn(ctx context.Context) (bool, error) {
 
 func (s *ipmiSession) power(ctx context.Context, a drivers.Action) error {
 	_, err := s.client.ChassisControl(ctx, map[drivers.Action]chassis.ChassisControl{
-		drivers.Start: chassis.ChassisControlPowerUp, drivers.Stop: chassis.ChassisControlSoftShutdown,
-		drivers.Off: chassis.ChassisControlPowerDown, drivers.Reboot: chassis.ChassisControlPowerCycle,
+		drivers.Start:  chassis.ChassisControlPowerUp,
+		drivers.Stop:   chassis.ChassisControlSoftShutdown,
+		drivers.Off:    chassis.ChassisControlPowerDown,
+		drivers.Reboot: chassis.ChassisControlPowerCycle,
 	}[a])
 	if err = ipmiError(err); a == drivers.Reboot && drivers.IsFinal(err) { // the power cycle is optional in IPMI
 		_, err = s.client.ChassisControl(ctx, chassis.ChassisControlHardReset)

@@ -72,28 +72,36 @@ func TestPowerAndBootDeviceByIPMI(t *testing.T) {
 	must(t, b.SetBoot(ctx, Network, "uefi"))
 	must(t, b.SetBoot(ctx, Disk, "uefi"))
 	must(t, b.SetBoot(ctx, Disk, "auto"))
-	for _, a := range []drivers.Action{drivers.Off, drivers.Reboot, drivers.Start, drivers.Reboot, drivers.Stop, drivers.Start, drivers.Off} {
+	for _, a := range []drivers.Action{
+		drivers.Off, drivers.Reboot, drivers.Start, drivers.Reboot, drivers.Stop, drivers.Start, drivers.Off,
+	} {
 		must(t, b.Power(ctx, a))
 		if on, err := b.IsOn(ctx); err != nil || on != (a == drivers.Start || a == drivers.Reboot) {
 			t.Errorf("after %s: on is %t, %v", a, on, err)
 		}
 	}
-	// The bytes are those of IPMI 2.0, sections 28.3 and 28.13. This BMC refuses the power cycle (02), so a reset (03) follows.
+	// The bytes are those of IPMI 2.0, sections 28.3 and 28.13. This BMC refuses the power cycle (02), so a reset (03)
+	// follows.
 	const want = "boot 058004, boot 05a004, boot 05e008, boot 05c008, power 01, power 02, power 03, power 05, power 01, power 00"
 	if got := commands(); got != want {
 		t.Errorf("the BMC got %s, want %s", got, want)
 	}
-	wantFinding(t, query(t, open(t, ipmiSettings(address), KeyPassword, "old-s3cret")), KeyPassword, true, "refuses this password")
+	wantFinding(t, query(t, open(t, ipmiSettings(address), KeyPassword, "old-s3cret")),
+		KeyPassword, true, "refuses this password")
 	wantFinding(t, query(t, open(t, ipmiSettings(address), KeyUser, "nobody")), KeyUser, false, "ignores the login")
 }
 
-// dropResponse relays the datagrams of one client, but for the n-th response. It sends a damaged copy before each encrypted one.
+// dropResponse relays the datagrams of one client, but for the n-th response. It sends a damaged copy before each
+// encrypted one.
 func dropResponse(t *testing.T, address string, n int) string {
 	front, err := net.ListenPacket("udp", "127.0.0.1:0")
 	must(t, err)
 	back, err := net.Dial("udp", address)
 	must(t, err)
-	t.Cleanup(func() { front.Close(); back.Close() })
+	t.Cleanup(func() {
+		front.Close()
+		back.Close()
+	})
 	go func() {
 		for p := make([]byte, 1500); ; {
 			size, from, err := front.ReadFrom(p)
@@ -156,11 +164,13 @@ func TestPowerAndBootDeviceWithSushyTools(t *testing.T) {
 	} {
 		must(t, os.WriteFile(filepath.Join(dir, name), content, 0o600))
 	}
-	start(t, program, "--fake", "--config", dir+"/config", "-i", "127.0.0.1", "-p", port, "--ssl-certificate", dir+"/cert", "--ssl-key", dir+"/key")
+	start(t, program, "--fake", "--config", dir+"/config", "-i", "127.0.0.1", "-p", port,
+		"--ssl-certificate", dir+"/cert", "--ssl-key", dir+"/key")
 	b := open(t, donor.Settings(), KeyAddress, "127.0.0.1:"+port)
 	ctx := t.Context()
 	poll.Until(t, "the emulator responds", func() bool { return query(t, b) == nil })
-	wantFinding(t, query(t, open(t, donor.Settings(), KeyAddress, "127.0.0.1:"+port, KeyPassword, "old-s3cret")), KeyPassword, true, "")
+	wantFinding(t, query(t, open(t, donor.Settings(), KeyAddress, "127.0.0.1:"+port, KeyPassword, "old-s3cret")),
+		KeyPassword, true, "")
 	for device, want := range map[Device][2]string{Network: {"uefi", "Pxe UEFI"}, Disk: {"bios", "Hdd Legacy"}} {
 		must(t, b.SetBoot(ctx, device, want[0]))
 		must(t, b.protocol.with(ctx, func(s session) error {

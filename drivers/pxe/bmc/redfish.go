@@ -50,15 +50,16 @@ func newRedfish(c drivers.Call, login credentials) (*redfish, error) {
 	if p.path == "/redfish/v1" || p.path == systemsPath {
 		p.path = ""
 	}
-	if err != nil || u.Scheme != "https" || u.Hostname() == "" || u.User != nil || u.RawQuery != "" || (p.path != "" && !strings.HasPrefix(p.path, systemsPath+"/")) {
+	if err != nil || u.Scheme != "https" || u.Hostname() == "" || u.User != nil || u.RawQuery != "" ||
+		(p.path != "" && !strings.HasPrefix(p.path, systemsPath+"/")) {
 		return nil, drivers.Invalid(KeyAddress, "give the BMC as HOST, HOST:PORT or https://HOST%s/ID", systemsPath)
 	}
 	p.tls, err = trust(u.Hostname(), drivers.Text(c.Settings, KeyCertificate))
 	return p, err
 }
 
-// trust returns a configuration that accepts the certificate which the setting names or contains, or else one for host from the
-// setting's CAs. Controllers often have certificates without a usable name, which only the first way accepts.
+// trust returns a configuration that accepts the certificate which the setting names or contains, or else one for host
+// from the setting's CAs. Controllers often have certificates without a usable name, which only the first way accepts.
 func trust(host, setting string) (*tls.Config, error) {
 	var pinned []byte
 	options := x509.VerifyOptions{DNSName: host}
@@ -92,13 +93,21 @@ func trust(host, setting string) (*tls.Config, error) {
 			}
 			reason = err.Error()
 		}
-		return untrustedError{drivers.Invalid(KeyCertificate, "the BMC's certificate is not trusted (%.200s); if it is the right one, set sha256:%x", reason, sum)}
+		return untrustedError{drivers.Invalid(KeyCertificate,
+			"the BMC's certificate is not trusted (%.200s); if it is the right one, set sha256:%x", reason, sum)}
 	}
-	suites := []uint16{tls.TLS_RSA_WITH_AES_128_GCM_SHA256, tls.TLS_RSA_WITH_AES_256_GCM_SHA384} // some controllers have no others; Go offers them last
+	// Some controllers have no others; Go offers them last.
+	suites := []uint16{tls.TLS_RSA_WITH_AES_128_GCM_SHA256, tls.TLS_RSA_WITH_AES_256_GCM_SHA384}
 	for _, suite := range tls.CipherSuites() {
 		suites = append(suites, suite.ID)
 	}
-	return &tls.Config{InsecureSkipVerify: true, VerifyConnection: verify, MinVersion: tls.VersionTLS12, CipherSuites: suites}, nil // verify replaces the default check
+	// verify replaces the default check
+	return &tls.Config{
+		InsecureSkipVerify: true,
+		VerifyConnection:   verify,
+		MinVersion:         tls.VersionTLS12,
+		CipherSuites:       suites,
+	}, nil
 }
 
 // containsCertificate reports whether a text in PEM contains a certificate.
@@ -144,7 +153,11 @@ type redfishSession struct {
 
 func (p *redfish) with(ctx context.Context, do func(session) error) error {
 	transport := &http.Transport{
-		DialContext: p.reach.DialContext, TLSClientConfig: p.tls, TLSHandshakeTimeout: callTimeout, DisableCompression: true, MaxResponseHeaderBytes: 32 << 10,
+		DialContext:            p.reach.DialContext,
+		TLSClientConfig:        p.tls,
+		TLSHandshakeTimeout:    callTimeout,
+		DisableCompression:     true,
+		MaxResponseHeaderBytes: 32 << 10,
 	}
 	defer transport.CloseIdleConnections()
 	s := &redfishSession{redfish: *p, http: transport}
@@ -164,7 +177,8 @@ func (s *redfishSession) readSystem(ctx context.Context) error {
 		case n == 0:
 			return drivers.Invalid(KeyAddress, "the BMC lists no system")
 		case n > 1:
-			return drivers.Invalid(KeyAddress, "the BMC has %d systems: give the URL of one, such as %.200q", n, "https://"+s.host+systems.Members[0].Path)
+			return drivers.Invalid(KeyAddress, "the BMC has %d systems: give the URL of one, such as %.200q",
+				n, "https://"+s.host+systems.Members[0].Path)
 		}
 		s.path = systems.Members[0].Path
 	}
@@ -240,7 +254,8 @@ func (s *redfishSession) refusal(request string, status int, data []byte) error 
 	case status == http.StatusForbidden:
 		return missingRole()
 	case status >= 500 && status != http.StatusNotImplemented,
-		slices.Contains([]int{http.StatusRequestTimeout, http.StatusConflict, http.StatusPreconditionFailed, http.StatusTooManyRequests}, status):
+		slices.Contains([]int{http.StatusRequestTimeout, http.StatusConflict,
+			http.StatusPreconditionFailed, http.StatusTooManyRequests}, status):
 		return drivers.Unavailable(KeyAddress, "%s", text)
 	}
 	return drivers.Invalid(KeyAddress, "%s", text)
@@ -259,10 +274,14 @@ func (s *redfishSession) isOn(context.Context) (bool, error) {
 func (s *redfishSession) power(ctx context.Context, a drivers.Action) error {
 	reset := s.system.Actions.Reset
 	kinds := map[drivers.Action][]string{
-		drivers.Start: {"On", "ForceOn"}, drivers.Stop: {"GracefulShutdown", "PushPowerButton"},
-		drivers.Off: {"ForceOff"}, drivers.Reboot: {"ForceRestart", "PowerCycle"},
+		drivers.Start:  {"On", "ForceOn"},
+		drivers.Stop:   {"GracefulShutdown", "PushPowerButton"},
+		drivers.Off:    {"ForceOff"},
+		drivers.Reboot: {"ForceRestart", "PowerCycle"},
 	}[a]
-	i := slices.IndexFunc(kinds, func(kind string) bool { return len(reset.Allowed) == 0 || slices.Contains(reset.Allowed, kind) })
+	i := slices.IndexFunc(kinds, func(kind string) bool {
+		return len(reset.Allowed) == 0 || slices.Contains(reset.Allowed, kind)
+	})
 	if i < 0 || reset.Target == "" {
 		return drivers.Invalid(KeyType, "the BMC does not offer the reset %s", strings.Join(kinds, " or "))
 	}
@@ -275,7 +294,8 @@ func (s *redfishSession) setBoot(ctx context.Context, d Device, firmware string)
 	if d == Network {
 		boot = map[string]string{"BootSourceOverrideTarget": "Pxe", "BootSourceOverrideEnabled": "Once"}
 	}
-	if mode := map[string]string{"bios": "Legacy", "uefi": "UEFI"}[firmware]; mode != "" && s.system.Boot.Mode != "" && mode != s.system.Boot.Mode {
+	if mode := map[string]string{"bios": "Legacy", "uefi": "UEFI"}[firmware]; mode != "" &&
+		s.system.Boot.Mode != "" && mode != s.system.Boot.Mode {
 		boot["BootSourceOverrideMode"] = mode // many controllers have it read-only
 	}
 	err := s.patchBoot(ctx, boot)
@@ -286,8 +306,8 @@ func (s *redfishSession) setBoot(ctx context.Context, d Device, firmware string)
 	return err
 }
 
-// patchBoot writes the boot override. Some controllers refuse their own ETag in the form in which they send it. The values do not
-// depend on what was read, so any version of the system will do.
+// patchBoot writes the boot override. Some controllers refuse their own ETag in the form in which they send it. The
+// values do not depend on what was read, so any version of the system will do.
 func (s *redfishSession) patchBoot(ctx context.Context, boot map[string]string) (err error) {
 	strong := strings.TrimPrefix(s.system.ETag, "W/")
 	for _, s.system.ETag = range slices.Compact([]string{s.system.ETag, strong, strings.Trim(strong, `"`), "*"}) {

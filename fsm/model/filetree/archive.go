@@ -46,7 +46,8 @@ func (b *builder) addGzip(archive []byte) error {
 		return damaged(err)
 	}
 	if len(plain) > MaxArchive {
-		return model.Errorf(model.TooLarge, "the archive unpacks to more than %d bytes: split the tree, or make a package of it", MaxArchive)
+		return model.Errorf(model.TooLarge,
+			"the archive unpacks to more than %d bytes: split the tree, or make a package of it", MaxArchive)
 	}
 	return b.addTar(plain)
 }
@@ -80,7 +81,8 @@ func (b *builder) addTar(archive []byte) error {
 		case tar.TypeSymlink:
 			mode |= fs.ModeSymlink
 		case tar.TypeLink:
-			return model.Errorf(model.Invalid, "%.200q is a hard link: replace it by a copy, as tar --hard-dereference does", h.Name)
+			return model.Errorf(model.Invalid, "%.200q is a hard link: replace it by a copy, as tar --hard-dereference does",
+				h.Name)
 		default:
 			mode |= fs.ModeIrregular
 		}
@@ -90,7 +92,8 @@ func (b *builder) addTar(archive []byte) error {
 	}
 }
 
-// maxZipHeaders bounds the memory for the directory of a zip archive, which is read as a whole. Headers of nested archives count too.
+// maxZipHeaders bounds the memory for the directory of a zip archive, which is read as a whole. Headers of nested
+// archives count too.
 const maxZipHeaders = 20 * model.MaxFiles
 
 func (b *builder) addZip(archive []byte) error {

@@ -12,8 +12,8 @@ import (
 	"github.com/muster-hq/muster/fsm/model"
 )
 
-// Read reads the directory or archive with a name in a file system. It follows no links. If there is none, the error wraps fs.ErrNotExist;
-// other errors are those of Unpack.
+// Read reads the directory or archive with a name in a file system. It follows no links. If there is none, the error
+// wraps fs.ErrNotExist; other errors are those of Unpack.
 func Read(fsys fs.FS, name string) (*Tree, error) {
 	info, err := fs.Lstat(fsys, name)
 	switch {

@@ -1,5 +1,5 @@
-// Package filetree reads and writes the content of an application's tree as an archive or a directory. It trusts neither: a tree has only
-// plain files and directories, all inside it, and its size is bounded.
+// Package filetree reads and writes the content of an application's tree as an archive or a directory. It trusts
+// neither: a tree has only plain files and directories, all inside it, and its size is bounded.
 package filetree
 
 import (
@@ -61,9 +61,12 @@ func (b *builder) add(name string, mode fs.FileMode, open func() (io.ReadCloser,
 	case name == ".":
 		return model.Errorf(model.Invalid, "a file has no name: give it one")
 	case mode&fs.ModeSymlink != 0:
-		return model.Errorf(model.Invalid, "%q is a symbolic link, but a tree has only files and directories: replace it by a copy, as tar --dereference does", name)
+		return model.Errorf(model.Invalid,
+			"%q is a symbolic link, but a tree has only files and directories: replace it by a copy, "+
+				"as tar --dereference does", name)
 	case !mode.IsDir() && !mode.IsRegular():
-		return model.Errorf(model.Invalid, "%q is a device, pipe or socket, but a tree has only files and directories: leave it out", name)
+		return model.Errorf(model.Invalid,
+			"%q is a device, pipe or socket, but a tree has only files and directories: leave it out", name)
 	case b.given[name]:
 		return model.Errorf(model.Invalid, "%q is there twice: keep one", name)
 	}
@@ -98,7 +101,8 @@ func (b *builder) put(e model.TreeEntry) error {
 }
 
 func errTooMany() error {
-	return model.Errorf(model.TooLarge, "the tree has more than %d files and directories: make a package of it", model.MaxFiles)
+	return model.Errorf(model.TooLarge, "the tree has more than %d files and directories: make a package of it",
+		model.MaxFiles)
 }
 
 // read stores the content of a file, and returns its digest. It does not rely on the size that an archive states.
@@ -114,9 +118,11 @@ func (b *builder) read(name string, open func() (io.ReadCloser, error)) (string,
 	case err != nil:
 		return "", unreadable(name, err)
 	case len(content) > maxFile:
-		return "", model.Errorf(model.TooLarge, "%q has more than %d bytes: leave it out, or make a package of it", name, maxFile)
+		return "", model.Errorf(model.TooLarge, "%q has more than %d bytes: leave it out, or make a package of it",
+			name, maxFile)
 	case b.size > maxBytes:
-		return "", model.Errorf(model.TooLarge, "with %q the files of the tree have more than %d bytes: split the tree, or make a package of it", name, maxBytes)
+		return "", model.Errorf(model.TooLarge,
+			"with %q the files of the tree have more than %d bytes: split the tree, or make a package of it", name, maxBytes)
 	}
 	sum := sha256.Sum256(content)
 	digest := hex.EncodeToString(sum[:])
@@ -131,9 +137,11 @@ func unreadable(name string, err error) error {
 func checkPath(name string) error {
 	switch {
 	case len(path.Clean(name)) > maxPath:
-		return model.Errorf(model.Invalid, "the path that begins with %.60q has %d bytes: shorten it to %d", name, len(name), maxPath)
+		return model.Errorf(model.Invalid, "the path that begins with %.60q has %d bytes: shorten it to %d",
+			name, len(name), maxPath)
 	case path.IsAbs(name) || slices.Contains(strings.Split(strings.ReplaceAll(name, `\`, "/"), "/"), ".."):
-		return model.Errorf(model.Invalid, "%.200q is absolute or contains \"..\": pack paths inside the tree, as tar -C DIR . does", name)
+		return model.Errorf(model.Invalid,
+			"%.200q is absolute or contains \"..\": pack paths inside the tree, as tar -C DIR . does", name)
 	case !model.ValidTreePath(path.Clean(name)):
 		return model.Errorf(model.Invalid, "the name %.200q is not UTF-8 or contains a control character: rename it", name)
 	}

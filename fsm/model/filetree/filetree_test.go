@@ -66,7 +66,8 @@ func gzipOf(t testing.TB, plain []byte) []byte {
 
 func example() []tar.Header {
 	return []tar.Header{
-		{Name: "./"}, {Name: "./bin/run", Mode: 0o4777, Size: 3}, {Name: "empty/", Mode: 0o750}, {Name: "key", Mode: 0o600, Size: 1},
+		{Name: "./"}, {Name: "./bin/run", Mode: 0o4777, Size: 3}, {Name: "empty/", Mode: 0o750},
+		{Name: "key", Mode: 0o600, Size: 1},
 		{Name: "100% ä", Mode: 0o664}, {Name: ".git/config", Mode: 0o644},
 	}
 }
@@ -80,7 +81,11 @@ func listing(tree *filetree.Tree) (out string) {
 
 func TestAllFormatsGiveTheSameTree(t *testing.T) {
 	const want = "100% ä 644 false 0, bin 755 true 0, bin/run 755 false 3, empty 750 true 0, key 600 false 1, "
-	for format, archive := range map[string][]byte{"tar": tarOf(t, example()...), "tar.gz": gzipOf(t, tarOf(t, example()...)), "zip": zipOf(t, example()...)} {
+	for format, archive := range map[string][]byte{
+		"tar":    tarOf(t, example()...),
+		"tar.gz": gzipOf(t, tarOf(t, example()...)),
+		"zip":    zipOf(t, example()...),
+	} {
 		tree, err := filetree.Unpack(archive)
 		check(t, err)
 		root, err := os.OpenRoot(t.TempDir())
@@ -115,10 +120,13 @@ func TestHostileEntriesAreRefused(t *testing.T) {
 		return all
 	}
 	for want, headers := range map[string][]tar.Header{
-		`"a/../../b" is absolute or`:         {{Name: "a/../../b"}},
-		`"/etc/passwd" is absolute or`:       {{Name: "/etc/passwd"}},
-		`contains ".."`:                      {{Name: `..\b`}},
-		`"a" is a symbolic link`:             {{Name: "a", Typeflag: tar.TypeSymlink, Mode: 0o777, Linkname: "/etc"}, {Name: "a/passwd"}},
+		`"a/../../b" is absolute or`:   {{Name: "a/../../b"}},
+		`"/etc/passwd" is absolute or`: {{Name: "/etc/passwd"}},
+		`contains ".."`:                {{Name: `..\b`}},
+		`"a" is a symbolic link`: {
+			{Name: "a", Typeflag: tar.TypeSymlink, Mode: 0o777, Linkname: "/etc"},
+			{Name: "a/passwd"},
+		},
 		`"disk" is a device`:                 {{Name: "disk", Typeflag: tar.TypeBlock, Mode: 0o666}},
 		`"pipe" is a device, pipe`:           {{Name: "pipe", Typeflag: tar.TypeFifo, Mode: 0o666}},
 		`"a/b" is there twice`:               {{Name: "a/b"}, {Name: "./a//b"}},
@@ -154,8 +162,11 @@ func TestDamagedArchivesAndBombsAreRefused(t *testing.T) {
 		"two archives":        {slices.Concat(two, two), "data follows"},
 		"cut gzip":            {packed[:len(packed)-3], "not a complete tar"},
 		"cut zip":             {zipOf(t, example()...)[:100], "not a complete tar"},
-		"hard link":           {tarOf(t, tar.Header{Name: "a", Typeflag: tar.TypeLink, Linkname: "/etc/shadow"}), `"a" is a hard link`},
-		"gzip bomb":           {bytes.Repeat(gzipOf(t, make([]byte, 1<<20)), 1000), "unpacks to more than"},
+		"hard link": {
+			tarOf(t, tar.Header{Name: "a", Typeflag: tar.TypeLink, Linkname: "/etc/shadow"}),
+			`"a" is a hard link`,
+		},
+		"gzip bomb": {bytes.Repeat(gzipOf(t, make([]byte, 1<<20)), 1000), "unpacks to more than"},
 	} {
 		if _, err := filetree.Unpack(c.archive); !strings.Contains(fmt.Sprint(err), c.want) {
 			t.Errorf("%s: got %v, want %s", name, err, c.want)

@@ -18,8 +18,9 @@ import (
 // maxDepth is how deep lists and objects may be nested.
 const maxDepth = 100
 
-// Object is a JSON object that keeps the order of its keys. Values are nil, bool, string, json.Number, []any and *Object,
-// or what was set. It has the methods by which ojg's JSONPath reads objects. Not safe for concurrent use while written.
+// Object is a JSON object that keeps the order of its keys. Values are nil, bool, string, json.Number, []any and
+// *Object, or what was set. It has the methods by which ojg's JSONPath reads objects. Not safe for concurrent use while
+// written.
 type Object struct {
 	keys   []string
 	values map[string]any
@@ -29,13 +30,19 @@ type Object struct {
 func New() *Object { return &Object{values: map[string]any{}} }
 
 // ValueForKey returns a value, and whether there is one.
-func (o *Object) ValueForKey(key string) (any, bool) { v, ok := o.values[key]; return v, ok }
+func (o *Object) ValueForKey(key string) (any, bool) {
+	v, ok := o.values[key]
+	return v, ok
+}
 
 // Get returns a value, nil where there is none.
 func (o *Object) Get(key string) any { return o.values[key] }
 
 // Has says whether there is a value.
-func (o *Object) Has(key string) bool { _, ok := o.values[key]; return ok }
+func (o *Object) Has(key string) bool {
+	_, ok := o.values[key]
+	return ok
+}
 
 // Keys returns the keys in their order. The caller must not change the slice.
 func (o *Object) Keys() []string { return o.keys }
@@ -78,8 +85,8 @@ func (o *Object) MarshalJSON() ([]byte, error) {
 	return append(out, '}'), nil
 }
 
-// Decode decodes one document. It refuses a key that is there twice, text that is not UTF-8, and what follows the document. The error
-// names the line.
+// Decode decodes one document. It refuses a key that is there twice, text that is not UTF-8, and what follows the
+// document. The error names the line.
 func Decode(doc []byte) (any, error) {
 	dec := jsontext.NewDecoder(bytes.NewBuffer(doc))
 	v, err := decode(dec)

@@ -10,7 +10,9 @@ import (
 
 // A document goes through unchanged, in its own order, with exact numbers.
 func TestDecodeKeepsTheDocument(t *testing.T) {
-	for _, doc := range []string{`{"b":1.50,"a":[null,true,"x<>",{}],"c":{"z":123456789012345678901234567890,"y":-1e400}}`, `[]`, `"x"`, `{}`, `null`} {
+	for _, doc := range []string{
+		`{"b":1.50,"a":[null,true,"x<>",{}],"c":{"z":123456789012345678901234567890,"y":-1e400}}`, `[]`, `"x"`, `{}`, `null`,
+	} {
 		v, err := ordered.Decode([]byte(" \n" + doc + "\n"))
 		if err != nil {
 			t.Fatal(err)
@@ -58,7 +60,8 @@ func TestObject(t *testing.T) {
 	c.SetValueForKey("d", nil)
 	got, _ := json.Marshal(c) //nolint:errchkjson // plain values
 	old, _ := json.Marshal(o) //nolint:errchkjson // plain values
-	if string(got) != `{"a":"x","c":3,"d":null}` || string(old) != `{"a":1,"b":2,"c":3}` || c.Has("b") || !c.Has("d") || c.Get("b") != nil {
+	if string(got) != `{"a":"x","c":3,"d":null}` || string(old) != `{"a":1,"b":2,"c":3}` ||
+		c.Has("b") || !c.Has("d") || c.Get("b") != nil {
 		t.Errorf("%s of %s", got, old)
 	}
 }

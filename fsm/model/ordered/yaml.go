@@ -16,8 +16,8 @@ import (
 // maxYAMLNodes is the largest number of nodes in a document, since aliases can make a short text large.
 const maxYAMLNodes = 1_000_000
 
-// DecodeYAML decodes one YAML document to JSON values, and keeps the order of keys and the digits of numbers. It refuses
-// duplicate keys, unknown tags and a second document. Errors name the line.
+// DecodeYAML decodes one YAML document to JSON values, and keeps the order of keys and the digits of numbers. It
+// refuses duplicate keys, unknown tags and a second document. Errors name the line.
 func DecodeYAML(text []byte) (any, error) {
 	var doc yaml.Node
 	if err := UnmarshalYAML(bytes.NewReader(text), &doc); err != nil || doc.IsZero() {
@@ -74,7 +74,8 @@ func fromYAML(n *yaml.Node, left *int, depth int) (any, error) {
 		return nil, fmt.Errorf("line %d: the document is too large, or too deep", n.Line)
 	}
 	if UnknownTag(n) != "" {
-		return nil, fmt.Errorf("line %d: only a site has tags like !env: write the value itself, and quote it if ! is its first character", n.Line)
+		return nil, fmt.Errorf(
+			"line %d: only a site has tags like !env: write the value itself, and quote it if ! is its first character", n.Line)
 	}
 	switch n.Kind {
 	case yaml.DocumentNode:
@@ -103,7 +104,8 @@ func fromYAML(n *yaml.Node, left *int, depth int) (any, error) {
 
 // UnknownTag returns the tag that is written before a value, or "" if there is none or it names a type of JSON.
 func UnknownTag(n *yaml.Node) string {
-	if n.Style&yaml.TaggedStyle == 0 || slices.Contains([]string{"!!str", "!!int", "!!float", "!!bool", "!!null", "!!map", "!!seq"}, n.ShortTag()) {
+	if n.Style&yaml.TaggedStyle == 0 ||
+		slices.Contains([]string{"!!str", "!!int", "!!float", "!!bool", "!!null", "!!map", "!!seq"}, n.ShortTag()) {
 		return ""
 	}
 	return n.ShortTag()
@@ -156,8 +158,8 @@ func objectFromYAML(n *yaml.Node, left *int, depth int) (any, error) {
 // plainNumber matches the numbers that templates print as they are written.
 func plainNumber() *regexp.Regexp { return regexp.MustCompile(`^-?(0|[1-9][0-9]*)(\.[0-9]*[1-9])?$`) }
 
-// ScalarFromYAML returns the JSON value of a scalar. One with an unknown tag is a string. It refuses a number that would lose its form, such
-// as the version 1.10 or the mode 0o640, unless its tag says that it is a number.
+// ScalarFromYAML returns the JSON value of a scalar. One with an unknown tag is a string. It refuses a number that
+// would lose its form, such as the version 1.10 or the mode 0o640, unless its tag says that it is a number.
 func ScalarFromYAML(n *yaml.Node) (any, error) {
 	switch n.ShortTag() {
 	case "!!null":
@@ -176,7 +178,8 @@ func ScalarFromYAML(n *yaml.Node) (any, error) {
 		case !isJSON && strings.HasPrefix(strings.TrimLeft(n.Value, "+-"), "0") && !strings.ContainsAny(n.Value, "xob"):
 			return n.Value, nil // 0644 is no number of JSON, and other programs read different numbers
 		}
-		return nil, errors.New("this number would be printed in another form, as 1.10 becomes 1.1: quote it if it is a string, or write it in its shortest decimal form")
+		return nil, errors.New("this number would be printed in another form, as 1.10 becomes 1.1: " +
+			"quote it if it is a string, or write it in its shortest decimal form")
 	}
 	return n.Value, nil
 }

@@ -45,7 +45,8 @@ func TestDecodeYAML(t *testing.T) {
 	}
 	bomb := "a: &a [x,x,x,x,x,x,x,x,x,x]\n"
 	for c := 'b'; c < 'k'; c++ {
-		bomb += string(c) + ": &" + string(c) + " [" + strings.TrimSuffix(strings.Repeat("*"+string(c-1)+",", 10), ",") + "]\n"
+		bomb += string(c) + ": &" + string(c) + " [" +
+			strings.TrimSuffix(strings.Repeat("*"+string(c-1)+",", 10), ",") + "]\n"
 	}
 	for text, want := range map[string]string{
 		"a: 1\na: 2\n": `line 2: the key "a" is a duplicate`,
@@ -61,8 +62,12 @@ func TestDecodeYAML(t *testing.T) {
 }
 
 func TestValueThatWouldChangeUnnoticedIsRefused(t *testing.T) {
-	for _, value := range []string{"1.10", "2.0", "0o640", "0x10", "1234567e8", "+3225550100", "1_000", "!env PASSWORD", "!secret", "!vault {a: b}", "!!binary aGk="} {
-		if v, err := DecodeYAML([]byte("a: 1\nb: " + value)); err == nil || !strings.Contains(err.Error(), "line 2") || !strings.Contains(err.Error(), "quote") {
+	for _, value := range []string{
+		"1.10", "2.0", "0o640", "0x10", "1234567e8", "+3225550100", "1_000", "!env PASSWORD",
+		"!secret", "!vault {a: b}", "!!binary aGk=",
+	} {
+		if v, err := DecodeYAML([]byte("a: 1\nb: " + value)); err == nil || !strings.Contains(err.Error(), "line 2") ||
+			!strings.Contains(err.Error(), "quote") {
 			t.Errorf("%s: %v, %v", value, v, err)
 		}
 	}
@@ -81,7 +86,9 @@ func TestPrintedNumberIsReadBack(t *testing.T) {
 }
 
 func FuzzDecodeYAML(f *testing.F) {
-	for _, s := range []string{"a: 1", "a: &x [1]\nb: *x", "<<: {a: 1}", "- 1e5\n- .nan", "a: !!binary aGk=", "? {}\n: 1"} {
+	for _, s := range []string{
+		"a: 1", "a: &x [1]\nb: *x", "<<: {a: 1}", "- 1e5\n- .nan", "a: !!binary aGk=", "? {}\n: 1",
+	} {
 		f.Add([]byte(s))
 	}
 	f.Fuzz(func(t *testing.T, text []byte) {

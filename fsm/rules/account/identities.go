@@ -28,7 +28,8 @@ func LinkIdentity(tx *state.Tx, userID, issuer, subject string) (model.Identity,
 	}
 	// Core 1.0 section 2: a subject has at most 255 ASCII characters.
 	if issuer == "" || len(issuer) > 500 || subject == "" || len(subject) > 255 {
-		return model.Identity{}, model.Errorf(model.Invalid, "give the issuer (at most 500 bytes) and the subject (at most 255)")
+		return model.Identity{}, model.Errorf(model.Invalid,
+			"give the issuer (at most 500 bytes) and the subject (at most 255)")
 	}
 	key := model.IdentityKey(issuer, subject)
 	if i, ok := state.Get[model.IdentityRow](tx, key); ok {
@@ -38,7 +39,8 @@ func LinkIdentity(tx *state.Tx, userID, issuer, subject string) (model.Identity,
 		return model.Identity{}, model.Errorf(model.Conflict, "this login of the provider is another user's")
 	}
 	if len(state.Keys[model.IdentityRow](tx, model.IdentitiesOf(userID))) >= maxIdentities {
-		return model.Identity{}, model.Errorf(model.Conflict, "a user has at most %d logins at providers: delete one first", maxIdentities)
+		return model.Identity{}, model.Errorf(model.Conflict, "a user has at most %d logins at providers: delete one first",
+			maxIdentities)
 	}
 	row := &model.IdentityRow{ID: key, UserID: userID, Issuer: issuer, Subject: subject, Created: tx.Now()}
 	return identityDoc(row), state.Put(tx, row)
@@ -49,7 +51,8 @@ func LinkIdentity(tx *state.Tx, userID, issuer, subject string) (model.Identity,
 func RegisterIdentity(tx *state.Tx, issuer, subject string, doc model.User) (*model.UserRow, error) {
 	doc.Admin = false
 	if _, err := UserByName(tx, doc.Username); err == nil {
-		return nil, model.Errorf(model.Conflict, "there is an account %q already: log in to it with its password and link this login of the provider", doc.Username)
+		return nil, model.Errorf(model.Conflict,
+			"there is an account %q already: log in to it with its password and link this login of the provider", doc.Username)
 	}
 	u, err := CreateUser(tx, doc, "")
 	if err != nil {

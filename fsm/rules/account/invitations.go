@@ -16,7 +16,9 @@ const maxInvitations = 1000
 func Invitations(r state.Reader, orgID string) []model.Invitation {
 	out := []model.Invitation{}
 	rows := state.List[model.InvitationRow](r, model.InvitationsOf(orgID))
-	for _, i := range lookup.SortedByName(rows, func(i *model.InvitationRow) string { return i.Username + "\x00" + i.ID }) {
+	for _, i := range lookup.SortedByName(rows, func(i *model.InvitationRow) string {
+		return i.Username + "\x00" + i.ID
+	}) {
 		out = append(out, InvitationDoc(r, i))
 	}
 	return out
@@ -25,8 +27,12 @@ func Invitations(r state.Reader, orgID string) []model.Invitation {
 // InvitationDoc is the document of an invitation.
 func InvitationDoc(r state.Reader, i *model.InvitationRow) model.Invitation {
 	doc := model.Invitation{
-		UUID: i.ID, Organization: lookup.OrganizationName(r, i.Owner.OrgID), Group: i.Group, Username: i.Username, By: i.By,
-		Created: model.FormatTime(i.Created),
+		UUID:         i.ID,
+		Organization: lookup.OrganizationName(r, i.Owner.OrgID),
+		Group:        i.Group,
+		Username:     i.Username,
+		By:           i.By,
+		Created:      model.FormatTime(i.Created),
 	}
 	envID := i.Owner.ID
 	if i.Owner.Level == model.LevelHost {
@@ -64,8 +70,9 @@ func invitation(r state.Reader, orgID, id string) (*model.InvitationRow, error) 
 	return i, nil
 }
 
-// ConfirmInvitation adds a user who has accepted an invitation to all groups of the organization that the user is invited to. With
-// anyUser, which is for administrators of the site, the user need not have accepted. Errors: NotFound, Conflict (nobody has accepted).
+// ConfirmInvitation adds a user who has accepted an invitation to all groups of the organization that the user is
+// invited to. With anyUser, which is for administrators of the site, the user need not have accepted. Errors: NotFound,
+// Conflict (nobody has accepted).
 func ConfirmInvitation(tx *state.Tx, orgID, id string, anyUser bool) (model.Group, error) {
 	i, err := invitation(tx, orgID, id)
 	if err != nil {
@@ -76,7 +83,8 @@ func ConfirmInvitation(tx *state.Tx, orgID, id string, anyUser bool) (model.Grou
 		u, ok = state.Find[model.UserRow](tx, model.UserNamed(i.Username))
 	}
 	if !ok {
-		return model.Group{}, model.Errorf(model.Conflict, "%q has not accepted the invitation: ask for that, and check the spelling of the name", i.Username)
+		return model.Group{}, model.Errorf(model.Conflict,
+			"%q has not accepted the invitation: ask for that, and check the spelling of the name", i.Username)
 	}
 	if err := join(tx, orgID, u); err != nil {
 		return model.Group{}, err
@@ -93,14 +101,15 @@ func InvitationsOfUser(r state.Reader, u *model.UserRow) []model.Invitation {
 		}
 	}
 	slices.SortFunc(out, func(a, b model.Invitation) int {
-		return cmp.Or(cmp.Compare(a.Organization, b.Organization), cmp.Compare(a.Environment, b.Environment), cmp.Compare(a.Host, b.Host), cmp.Compare(a.Group, b.Group))
+		return cmp.Or(cmp.Compare(a.Organization, b.Organization), cmp.Compare(a.Environment, b.Environment),
+			cmp.Compare(a.Host, b.Host), cmp.Compare(a.Group, b.Group))
 	})
 	return out
 }
 
-// AcceptInvitations accepts all invitations of a user to an organization. The user is added to the groups, unless the account is newer
-// than one of the invitations: somebody else may have been meant, so an administrator of the organization has to confirm them. It returns
-// what is left to confirm. Error: NotFound (no invitation).
+// AcceptInvitations accepts all invitations of a user to an organization. The user is added to the groups, unless the
+// account is newer than one of the invitations: somebody else may have been meant, so an administrator of the
+// organization has to confirm them. It returns what is left to confirm. Error: NotFound (no invitation).
 func AcceptInvitations(tx *state.Tx, orgID string, u *model.UserRow) ([]model.Invitation, error) {
 	rows, err := invitationsTo(tx, orgID, u)
 	if err != nil {
@@ -131,9 +140,10 @@ func DeclineInvitations(tx *state.Tx, orgID string, u *model.UserRow) error {
 }
 
 func invitationsTo(r state.Reader, orgID string, u *model.UserRow) ([]*model.InvitationRow, error) {
-	rows := slices.DeleteFunc(slices.Clone(state.List[model.InvitationRow](r, model.InvitationsFor(u.Username))), func(i *model.InvitationRow) bool {
-		return i.Owner.OrgID != orgID
-	})
+	rows := slices.DeleteFunc(slices.Clone(state.List[model.InvitationRow](r, model.InvitationsFor(u.Username))),
+		func(i *model.InvitationRow) bool {
+			return i.Owner.OrgID != orgID
+		})
 	if len(rows) == 0 {
 		return nil, noInvitation()
 	}
@@ -154,8 +164,8 @@ func InvitingOrganization(r state.Reader, name string, u *model.UserRow) (orgID 
 	return "", noInvitation()
 }
 
-// join adds a user to all groups of an organization that the user is invited to, so that a denial (the group "no access") takes effect
-// together with the rights.
+// join adds a user to all groups of an organization that the user is invited to, so that a denial (the group "no
+// access") takes effect together with the rights.
 func join(tx *state.Tx, orgID string, u *model.UserRow) error {
 	for _, i := range state.List[model.InvitationRow](tx, model.InvitationsFor(u.Username)) {
 		if i.Owner.OrgID != orgID {
@@ -206,9 +216,17 @@ func invite(tx *state.Tx, o model.Owner, group string, names []string) error {
 			return err
 		}
 		if len(state.Keys[model.InvitationRow](tx, model.InvitationsOf(o.OrgID))) >= maxInvitations {
-			return model.Errorf(model.Conflict, "the organization has %d invitations that wait: take some back first", maxInvitations)
+			return model.Errorf(model.Conflict, "the organization has %d invitations that wait: take some back first",
+				maxInvitations)
 		}
-		if err := state.Put(tx, &model.InvitationRow{ID: model.NewID(), Owner: o, Group: group, Username: name, By: tx.Actor(), Created: tx.Now()}); err != nil {
+		if err := state.Put(tx, &model.InvitationRow{
+			ID:       model.NewID(),
+			Owner:    o,
+			Group:    group,
+			Username: name,
+			By:       tx.Actor(),
+			Created:  tx.Now(),
+		}); err != nil {
 			return err
 		}
 	}

@@ -95,7 +95,8 @@ func TestAccountNewerThanInvitationNeedsConfirmation(t *testing.T) {
 	env := w.owner(model.LevelEnvironment, w.env)
 	w.group(env, "users", `[{"username":"eve"}]`)
 	list := account.Invitations(w.db.Local(), w.org)
-	if len(list) != 1 || list[0].Username != "eve" || list[0].Accepted || list[0].By != "boss" || list[0].Environment != "Default" || list[0].Group != "users" {
+	if len(list) != 1 || list[0].Username != "eve" || list[0].Accepted || list[0].By != "boss" ||
+		list[0].Environment != "Default" || list[0].Group != "users" {
 		t.Fatalf("invitations %+v", list)
 	}
 	confirm := func(tx *state.Tx) error {
@@ -150,7 +151,8 @@ func TestSiteAdministratorAddsUsersAtOnce(t *testing.T) {
 	if w.memberships(eve)+w.memberships(fay) != 0 {
 		t.Error("the list sent again accepts invitations")
 	}
-	if g := w.groupAs(env, "users", `[{"username":"eve"},{"username":"nobody"}]`, true); g.Users[0].Invited || !g.Users[1].Invited {
+	if g := w.groupAs(env, "users", `[{"username":"eve"},{"username":"nobody"}]`, true); g.Users[0].Invited ||
+		!g.Users[1].Invited {
 		t.Errorf("group %+v", g)
 	}
 	if w.memberships(eve) != 2 || w.memberships(fay) != 0 {

@@ -11,9 +11,18 @@ import (
 
 func keyDoc(r state.Reader, k *model.ApplicationKeyRow) model.ApplicationKey {
 	return model.ApplicationKey{
-		UUID: k.ID, Version: k.Version, Name: k.Name, Description: k.Description, Organization: lookup.OrganizationName(r, k.OrgID),
-		Creator: k.Creator, Created: model.FormatTime(k.Created), Method: k.Method, Group: k.Group,
-		ExpirationDate: model.FormatTime(k.Expires), AccessKey: k.AccessKey, LastUsed: lastUsed(r, k.ID),
+		UUID:           k.ID,
+		Version:        k.Version,
+		Name:           k.Name,
+		Description:    k.Description,
+		Organization:   lookup.OrganizationName(r, k.OrgID),
+		Creator:        k.Creator,
+		Created:        model.FormatTime(k.Created),
+		Method:         k.Method,
+		Group:          k.Group,
+		ExpirationDate: model.FormatTime(k.Expires),
+		AccessKey:      k.AccessKey,
+		LastUsed:       lastUsed(r, k.ID),
 	}
 }
 
@@ -38,7 +47,9 @@ func GetApplicationKey(r state.Reader, orgID, name string) (model.ApplicationKey
 
 // CreateApplicationKey makes an application key. The response holds its secret, which is kept nowhere.
 // Errors: NotFound (the organization), Invalid, Conflict (the name is taken).
-func CreateApplicationKey(tx *state.Tx, orgID string, doc model.ApplicationKey, creator string) (model.ApplicationKey, error) {
+func CreateApplicationKey(
+	tx *state.Tx, orgID string, doc model.ApplicationKey, creator string,
+) (model.ApplicationKey, error) {
 	none := model.ApplicationKey{}
 	if _, err := lookup.OrganizationByID(tx, orgID); err != nil {
 		return none, err
@@ -50,7 +61,8 @@ func CreateApplicationKey(tx *state.Tx, orgID string, doc model.ApplicationKey, 
 		return none, model.Errorf(model.Invalid, "method is %q: use TOKEN or BASIC_AUTH", doc.Method)
 	}
 	if !slices.Contains(model.GroupNames(), doc.Group) {
-		return none, model.Errorf(model.Invalid, "group is %q: use admin, users, auditors, readonly, no access or architects", doc.Group)
+		return none, model.Errorf(model.Invalid, "group is %q: use admin, users, auditors, readonly, no access or architects",
+			doc.Group)
 	}
 	if _, err := lookup.ByName[model.ApplicationKeyRow](tx, orgID, doc.Name); err == nil {
 		return none, model.NameTaken("application key", doc.Name)
@@ -60,13 +72,19 @@ func CreateApplicationKey(tx *state.Tx, orgID string, doc model.ApplicationKey, 
 		return none, err
 	}
 	k := &model.ApplicationKeyRow{
-		Object: model.NewObject(orgID, orgID, doc.Name), Description: doc.Description, Creator: creator, Created: tx.Now(),
-		Method: doc.Method, Group: doc.Group, Expires: expires,
+		Object:      model.NewObject(orgID, orgID, doc.Name),
+		Description: doc.Description,
+		Creator:     creator,
+		Created:     tx.Now(),
+		Method:      doc.Method,
+		Group:       doc.Group,
+		Expires:     expires,
 	}
 	return newKeySecret(tx, k)
 }
 
-// expiryOf reads when a key is to end; zero is never. Error: Invalid (it is past: the key would be dead from the start).
+// expiryOf reads when a key is to end; zero is never. Error: Invalid (it is past: the key would be dead from the
+// start).
 func expiryOf(tx *state.Tx, text string) (time.Time, error) {
 	at, err := model.ParseTime("expirationDate", text)
 	if err == nil && !at.IsZero() && !at.After(tx.Now()) {

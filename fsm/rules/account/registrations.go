@@ -22,7 +22,8 @@ func CheckAccount(doc model.User) error {
 		return err
 	}
 	if strings.Contains(doc.Username, ":") {
-		return model.Errorf(model.Invalid, "user: name %q contains a colon, which Basic authentication cannot carry: remove it", doc.Username)
+		return model.Errorf(model.Invalid,
+			"user: name %q contains a colon, which Basic authentication cannot carry: remove it", doc.Username)
 	}
 	return checkPerson(doc)
 }
@@ -41,8 +42,8 @@ func checkPerson(doc model.User) error {
 }
 
 // Register keeps an account that was asked for until it is confirmed, and gives the token for that, which is kept
-// nowhere. It looks at no user: the caller does not learn which names are taken. network is where the request came from. Errors: Invalid,
-// Unavailable (too many wait).
+// nowhere. It looks at no user: the caller does not learn which names are taken. network is where the request came
+// from. Errors: Invalid, Unavailable (too many wait).
 func Register(tx *state.Tx, doc model.User, passwordHash, network string) (token string, err error) {
 	if err := CheckAccount(doc); err != nil {
 		return "", err
@@ -65,8 +66,15 @@ func Register(tx *state.Tx, doc model.User, passwordHash, network string) (token
 	}
 	token = rand.Text()
 	return token, state.Put(tx, &model.RegistrationRow{
-		ID: model.NewID(), Username: doc.Username, Fullname: doc.Fullname, Email: doc.Email, PasswordHash: passwordHash,
-		TokenHash: model.HashSecret(token), Network: network, Created: tx.Now(), Expires: tx.Now().Add(RegistrationLife),
+		ID:           model.NewID(),
+		Username:     doc.Username,
+		Fullname:     doc.Fullname,
+		Email:        doc.Email,
+		PasswordHash: passwordHash,
+		TokenHash:    model.HashSecret(token),
+		Network:      network,
+		Created:      tx.Now(),
+		Expires:      tx.Now().Add(RegistrationLife),
 	})
 }
 

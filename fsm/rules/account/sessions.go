@@ -23,13 +23,16 @@ func passwordMark(u *model.UserRow) string { return model.HashSecret("session\x0
 
 // CreateSession makes a session of a user, and gives the key to sign it with. Sessions that are over are cleared away.
 // Errors: NotFound (the user), Invalid (the life).
-func CreateSession(tx *state.Tx, userID, kind, description, address string, life time.Duration) (*model.SessionRow, model.LoginKey, error) {
+func CreateSession(
+	tx *state.Tx, userID, kind, description, address string, life time.Duration,
+) (*model.SessionRow, model.LoginKey, error) {
 	u, err := UserByID(tx, userID)
 	if err != nil {
 		return nil, model.LoginKey{}, err
 	}
 	if life < time.Minute || life > MaxSessionLife {
-		return nil, model.LoginKey{}, model.Errorf(model.Invalid, "expires: give a time from 1m to %s, not %s", MaxSessionLife, life)
+		return nil, model.LoginKey{}, model.Errorf(model.Invalid, "expires: give a time from 1m to %s, not %s",
+			MaxSessionLife, life)
 	}
 	tidySessions(tx, userID)
 	key, err := SigningLoginKey(tx)
@@ -37,8 +40,14 @@ func CreateSession(tx *state.Tx, userID, kind, description, address string, life
 		return nil, key, err
 	}
 	s := &model.SessionRow{
-		ID: model.NewID(), UserID: userID, Kind: kind, Description: model.CutText(description, 200), Address: address, Created: tx.Now(),
-		Expires: tx.Now().Add(life), Password: passwordMark(u),
+		ID:          model.NewID(),
+		UserID:      userID,
+		Kind:        kind,
+		Description: model.CutText(description, 200),
+		Address:     address,
+		Created:     tx.Now(),
+		Expires:     tx.Now().Add(life),
+		Password:    passwordMark(u),
 	}
 	return s, key, state.Put(tx, s)
 }
@@ -118,8 +127,8 @@ func LoginKey(r state.Reader, id string) (model.LoginKey, bool) {
 	return row.Keys[i], true
 }
 
-// OpenSession finds a session and its user, if it still holds: not revoked, not over, and the password is the one that it
-// began with. Error: Unauthenticated.
+// OpenSession finds a session and its user, if it still holds: not revoked, not over, and the password is the one that
+// it began with. Error: Unauthenticated.
 func OpenSession(r state.Reader, id string) (*model.SessionRow, *model.UserRow, error) {
 	s, ok := state.Get[model.SessionRow](r, id)
 	if !ok || !r.Now().Before(validUntil(s)) {
@@ -150,8 +159,13 @@ func Sessions(r state.Reader, userID string) []model.Session {
 // SessionDoc is the document of a session.
 func SessionDoc(r state.Reader, s *model.SessionRow) model.Session {
 	return model.Session{
-		UUID: s.ID, Kind: s.Kind, Description: s.Description, Address: s.Address, Created: model.FormatTime(s.Created),
-		Expires: model.FormatTime(s.Expires), LastUsed: lastUsed(r, s.ID),
+		UUID:        s.ID,
+		Kind:        s.Kind,
+		Description: s.Description,
+		Address:     s.Address,
+		Created:     model.FormatTime(s.Created),
+		Expires:     model.FormatTime(s.Expires),
+		LastUsed:    lastUsed(r, s.ID),
 	}
 }
 

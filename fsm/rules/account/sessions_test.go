@@ -36,7 +36,8 @@ func TestSessionsEnd(t *testing.T) {
 	ben := w.user("ben")
 	open := func(id string) bool {
 		w.t.Helper()
-		w.do(func(tx *state.Tx) error { return state.Put(tx, &model.LastUseRow{ID: "tick", Time: tx.Now()}) }) // the state's time goes on
+		// The state's time goes on.
+		w.do(func(tx *state.Tx) error { return state.Put(tx, &model.LastUseRow{ID: "tick", Time: tx.Now()}) })
 		_, _, err := account.OpenSession(w.db.Local(), id)
 		if err != nil && model.CodeOf(err) != model.Unauthenticated {
 			t.Errorf("open %s: %v", id, err)
@@ -120,12 +121,20 @@ func TestCodesAreTakenOnce(t *testing.T) {
 		return func(tx *state.Tx) error { return account.UseCode(tx, anna, code, step(at)) }
 	}
 	w.refused(model.Unauthenticated, "not right", use(1, "right"))
-	w.refused(model.Conflict, "ask for a secret", func(tx *state.Tx) error { return account.ConfirmTOTP(tx, anna, "right", step(1)) })
-	w.do(func(tx *state.Tx) error { _, err := account.BeginTOTP(tx, anna); return err })
+	w.refused(model.Conflict, "ask for a secret", func(tx *state.Tx) error {
+		return account.ConfirmTOTP(tx, anna, "right", step(1))
+	})
+	w.do(func(tx *state.Tx) error {
+		_, err := account.BeginTOTP(tx, anna)
+		return err
+	})
 	w.refused(model.Unauthenticated, "not right", use(1, "right"))
 	w.refused(model.Invalid, "clock", func(tx *state.Tx) error { return account.ConfirmTOTP(tx, anna, "wrong", step(1)) })
 	w.do(func(tx *state.Tx) error { return account.ConfirmTOTP(tx, anna, "right", step(5)) })
-	w.refused(model.Conflict, "already", func(tx *state.Tx) error { _, err := account.BeginTOTP(tx, anna); return err })
+	w.refused(model.Conflict, "already", func(tx *state.Tx) error {
+		_, err := account.BeginTOTP(tx, anna)
+		return err
+	})
 	w.refused(model.Unauthenticated, "used already", use(5, "right"))
 	w.refused(model.Unauthenticated, "used already", use(4, "right"))
 	w.refused(model.Unauthenticated, "not right", use(6, "wrong"))
@@ -141,13 +150,17 @@ func TestRegistration(t *testing.T) {
 	now := w.clock()
 	register := func(name string) (token string) {
 		w.do(func(tx *state.Tx) (err error) {
-			token, err = account.Register(tx, model.User{Username: name, Email: name + "@example.org", Admin: true}, "hash", "192.0.2.1")
+			token, err = account.Register(tx, model.User{Username: name, Email: name + "@example.org", Admin: true},
+				"hash", "192.0.2.1")
 			return err
 		})
 		return token
 	}
 	confirm := func(token string) func(tx *state.Tx) error {
-		return func(tx *state.Tx) error { _, err := account.ConfirmRegistration(tx, token); return err }
+		return func(tx *state.Tx) error {
+			_, err := account.ConfirmRegistration(tx, token)
+			return err
+		}
 	}
 	first := register("anna")
 	second := register("anna")
@@ -196,7 +209,8 @@ func TestLastUse(t *testing.T) {
 	now := w.clock()
 	var key model.ApplicationKey
 	w.do(func(tx *state.Tx) (err error) {
-		key, err = account.CreateApplicationKey(tx, w.org, model.ApplicationKey{Name: "ci", Method: "TOKEN", Group: "architects"}, "anna")
+		key, err = account.CreateApplicationKey(tx, w.org,
+			model.ApplicationKey{Name: "ci", Method: "TOKEN", Group: "architects"}, "anna")
 		return err
 	})
 	use := func() uint64 {
@@ -232,9 +246,15 @@ func TestIdentity(t *testing.T) {
 	anna := w.user("anna")
 	ben := w.user("ben")
 	for range 2 {
-		w.do(func(tx *state.Tx) error { _, err := account.LinkIdentity(tx, anna, "https://op", "7"); return err })
+		w.do(func(tx *state.Tx) error {
+			_, err := account.LinkIdentity(tx, anna, "https://op", "7")
+			return err
+		})
 	}
-	w.refused(model.Conflict, "another user", func(tx *state.Tx) error { _, err := account.LinkIdentity(tx, ben, "https://op", "7"); return err })
+	w.refused(model.Conflict, "another user", func(tx *state.Tx) error {
+		_, err := account.LinkIdentity(tx, ben, "https://op", "7")
+		return err
+	})
 	if u, ok := account.UserOfIdentity(w.db.Local(), "https://op", "7"); !ok || u.ID != anna {
 		t.Errorf("%+v %v", u, ok)
 	}
@@ -251,7 +271,11 @@ func TestSignInCodeEnds(t *testing.T) {
 	for name, c := range map[string]struct {
 		after         time.Duration
 		rotate, works bool
-	}{"in time": {after: 59 * time.Second, works: true}, "late": {after: 61 * time.Second}, "new login keys": {rotate: true}} {
+	}{
+		"in time":        {after: 59 * time.Second, works: true},
+		"late":           {after: 61 * time.Second},
+		"new login keys": {rotate: true},
+	} {
 		w := newWorld(t)
 		now := w.clock()
 		anna := w.user("anna")

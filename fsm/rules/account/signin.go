@@ -11,11 +11,12 @@ import (
 // SignInCodeLife is how long a sign-in code can be redeemed.
 const SignInCodeLife = time.Minute
 
-// codeSession is the kind of a session that has not begun. Its id is the hash of its sign-in code. So whatever ends the sessions of a
-// user also ends the codes.
+// codeSession is the kind of a session that has not begun. Its id is the hash of its sign-in code. So whatever ends the
+// sessions of a user also ends the codes.
 const codeSession = "code"
 
-// CreateSignInCode returns a code that opens one browser session of a user. That session ends at the given time. Error: NotFound.
+// CreateSignInCode returns a code that opens one browser session of a user. That session ends at the given time. Error:
+// NotFound.
 func CreateSignInCode(tx *state.Tx, userID string, sessionEnds time.Time) (string, error) {
 	user, err := UserByID(tx, userID)
 	if err != nil {
@@ -28,7 +29,12 @@ func CreateSignInCode(tx *state.Tx, userID string, sessionEnds time.Time) (strin
 	}
 	code := rand.Text()
 	return code, state.Put(tx, &model.SessionRow{
-		ID: codeID(key, code), UserID: userID, Kind: codeSession, Created: tx.Now(), Expires: sessionEnds, Password: passwordMark(user),
+		ID:       codeID(key, code),
+		UserID:   userID,
+		Kind:     codeSession,
+		Created:  tx.Now(),
+		Expires:  sessionEnds,
+		Password: passwordMark(user),
 	})
 }
 
@@ -40,12 +46,14 @@ func OpenSignInCode(r state.Reader, code string) (*model.SessionRow, *model.User
 	key, _ := YoungLoginKey(r)
 	row, user, err := OpenSession(r, codeID(key, code))
 	if err != nil || row.Expires.Sub(r.Now()) < time.Minute {
-		return nil, nil, model.Errorf(model.Unauthenticated, "this sign-in address was used or has expired: run muster web for a new one")
+		return nil, nil, model.Errorf(model.Unauthenticated,
+			"this sign-in address was used or has expired: run muster web for a new one")
 	}
 	return row, user, nil
 }
 
-// RedeemSignInCode deletes a code, and returns its user and the life of the session that it opens. Error: Unauthenticated.
+// RedeemSignInCode deletes a code, and returns its user and the life of the session that it opens. Error:
+// Unauthenticated.
 func RedeemSignInCode(tx *state.Tx, code string) (*model.UserRow, time.Duration, error) {
 	row, user, err := OpenSignInCode(tx, code)
 	if err != nil {

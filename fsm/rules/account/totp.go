@@ -34,7 +34,8 @@ func TOTP(r state.Reader, userID string) (*model.TOTPRow, bool) {
 // CodeStep finds the time step that a code is of, for a secret; false when it is of none that is near the present.
 type CodeStep func(secret []byte, code string) (step int64, ok bool)
 
-// ConfirmTOTP turns one-time codes on, once the user has shown one. Errors: Conflict (nothing was begun), Invalid (the code).
+// ConfirmTOTP turns one-time codes on, once the user has shown one. Errors: Conflict (nothing was begun), Invalid (the
+// code).
 func ConfirmTOTP(tx *state.Tx, userID, code string, step CodeStep) error {
 	t, ok := state.Edit[model.TOTPRow](tx, userID)
 	if !ok || t.Confirmed {
@@ -42,7 +43,8 @@ func ConfirmTOTP(tx *state.Tx, userID, code string, step CodeStep) error {
 	}
 	at, ok := step(t.Secret, code)
 	if !ok {
-		return model.Errorf(model.Invalid, "code: it is not the present one: check the clock of the device that makes the codes")
+		return model.Errorf(model.Invalid,
+			"code: it is not the present one: check the clock of the device that makes the codes")
 	}
 	t.Confirmed = true
 	t.LastStep = at
@@ -58,7 +60,8 @@ func UseCode(tx *state.Tx, userID, code string, step CodeStep) error {
 			return state.Put(tx, t)
 		}
 	}
-	return model.Errorf(model.Unauthenticated, "the one-time code is not right, or was used already: wait for the next one")
+	return model.Errorf(model.Unauthenticated,
+		"the one-time code is not right, or was used already: wait for the next one")
 }
 
 // EndTOTP turns one-time codes off. Error: NotFound (there are none).

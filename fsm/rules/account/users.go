@@ -11,7 +11,14 @@ import (
 
 // UserDoc is the document of a user, without the password's hash.
 func UserDoc(u *model.UserRow) model.User {
-	return model.User{UUID: u.ID, Version: u.Version, Username: u.Username, Fullname: u.Fullname, Email: u.Email, Admin: u.Admin}
+	return model.User{
+		UUID:     u.ID,
+		Version:  u.Version,
+		Username: u.Username,
+		Fullname: u.Fullname,
+		Email:    u.Email,
+		Admin:    u.Admin,
+	}
 }
 
 // MemberDoc is the document of a user as others see it in a group.
@@ -31,8 +38,14 @@ func CreateUser(tx *state.Tx, doc model.User, passwordHash string) (*model.UserR
 		return nil, model.NameTaken("user", doc.Username)
 	}
 	u := &model.UserRow{
-		ID: model.NewID(), Version: 1, Username: doc.Username, Fullname: doc.Fullname, Email: doc.Email, Admin: doc.Admin,
-		PasswordHash: passwordHash, Created: tx.Now(),
+		ID:           model.NewID(),
+		Version:      1,
+		Username:     doc.Username,
+		Fullname:     doc.Fullname,
+		Email:        doc.Email,
+		Admin:        doc.Admin,
+		PasswordHash: passwordHash,
+		Created:      tx.Now(),
 	}
 	return u, state.Put(tx, u)
 }
@@ -52,7 +65,8 @@ func UpdateUser(tx *state.Tx, userID string, patch []byte) (*model.UserRow, erro
 		return nil, err
 	}
 	if doc.Username != u.Username {
-		return nil, model.Errorf(model.Invalid, "a user name cannot change: create %q and delete %q", doc.Username, u.Username)
+		return nil, model.Errorf(model.Invalid, "a user name cannot change: create %q and delete %q",
+			doc.Username, u.Username)
 	}
 	if u.Admin && !doc.Admin {
 		if err := otherAdmin(tx, u); err != nil {
@@ -140,8 +154,8 @@ func Memberships(r state.Reader, userID string) []Membership {
 	return out
 }
 
-// MembershipsIn lists the groups that a user is in, at all levels of one organization. It reads the groups of the user or those of the
-// organization, whichever are fewer.
+// MembershipsIn lists the groups that a user is in, at all levels of one organization. It reads the groups of the user
+// or those of the organization, whichever are fewer.
 func MembershipsIn(r state.Reader, userID, orgID string) (out []Membership) {
 	view := state.Committed(r).Watched(nil)
 	rng := model.GroupsOfUser(userID)
@@ -172,8 +186,12 @@ func Groups(r state.Reader, o model.Owner) []model.Group {
 
 func groupDoc(r state.Reader, o model.Owner, name string) model.Group {
 	doc := model.Group{
-		UUID: model.GroupUUID(o.ID, name), Version: 1, Name: name, Organization: lookup.OrganizationName(r, o.OrgID),
-		Users: []model.User{}, ApplicationKeys: []model.ApplicationKey{},
+		UUID:            model.GroupUUID(o.ID, name),
+		Version:         1,
+		Name:            name,
+		Organization:    lookup.OrganizationName(r, o.OrgID),
+		Users:           []model.User{},
+		ApplicationKeys: []model.ApplicationKey{},
 	}
 	if g, ok := state.Get[model.GroupRow](r, model.GroupKey(o.ID, name)); ok {
 		doc.Version = g.Version
@@ -209,14 +227,16 @@ func groupOwner(r state.Reader, o model.Owner, name string) error {
 		return err
 	}
 	if o.Level == model.LevelContext || !slices.Contains(model.GroupNames(), name) {
-		return model.Errorf(model.NotFound, "group %q not found: the groups are admin, users, auditors, readonly, no access and architects", name)
+		return model.Errorf(model.NotFound,
+			"group %q not found: the groups are admin, users, auditors, readonly, no access and architects", name)
 	}
 	return nil
 }
 
-// UpdateGroup replaces the users of a group, given by user name. Names of members of the organization are added. Other names become
-// invitations, whether there is such a user or not; with anyUser, which is for administrators of the site, existing users are added as
-// well. Errors: NotFound, Invalid (another name), Conflict (an organization without an administrator: nobody could enter it any more).
+// UpdateGroup replaces the users of a group, given by user name. Names of members of the organization are added. Other
+// names become invitations, whether there is such a user or not; with anyUser, which is for administrators of the site,
+// existing users are added as well. Errors: NotFound, Invalid (another name), Conflict (an organization without an
+// administrator: nobody could enter it any more).
 func UpdateGroup(tx *state.Tx, o model.Owner, name string, patch []byte, anyUser bool) (model.Group, error) {
 	if err := groupOwner(tx, o, name); err != nil {
 		return model.Group{}, err
@@ -243,7 +263,8 @@ func UpdateGroup(tx *state.Tx, o model.Owner, name string, patch []byte, anyUser
 		return model.Group{}, err
 	}
 	if len(g.Users) == 0 && o.Level == model.LevelOrganization && name == model.GroupAdmin {
-		return model.Group{}, model.Errorf(model.Conflict, "group %q of the organization would be empty, and nobody could manage it: leave one user", name)
+		return model.Group{}, model.Errorf(model.Conflict,
+			"group %q of the organization would be empty, and nobody could manage it: leave one user", name)
 	}
 	g.Version++
 	if err := state.Put(tx, g); err != nil {
@@ -257,9 +278,11 @@ func UpdateGroup(tx *state.Tx, o model.Owner, name string, patch []byte, anyUser
 	return groupDoc(tx, o, name), nil
 }
 
-// members returns the ids of the users in list who are added, and those of them who are new in the organization. It makes invitations
-// for the rest.
-func members(tx *state.Tx, o model.Owner, group string, list []model.User, anyUser bool) (ids []string, joined []*model.UserRow, err error) {
+// members returns the ids of the users in list who are added, and those of them who are new in the organization. It
+// makes invitations for the rest.
+func members(
+	tx *state.Tx, o model.Owner, group string, list []model.User, anyUser bool,
+) (ids []string, joined []*model.UserRow, err error) {
 	waiting := map[string]bool{}
 	for _, i := range state.List[model.InvitationRow](tx, model.InvitationsTo(o.ID, group)) {
 		waiting[i.Username] = true
@@ -296,15 +319,24 @@ func GroupTree(r state.Reader, o model.Owner) (model.GroupTree, error) {
 		return model.GroupTree{}, err
 	}
 	t := model.GroupTree{
-		Organization: lookup.OrganizationName(r, o.OrgID), GroupViews: peopled(r, o), EnvironmentGroupViews: []model.EnvironmentGroupView{},
+		Organization:          lookup.OrganizationName(r, o.OrgID),
+		GroupViews:            peopled(r, o),
+		EnvironmentGroupViews: []model.EnvironmentGroupView{},
 	}
 	if o.Level != model.LevelOrganization {
 		return t, nil
 	}
 	for _, e := range lookup.All[model.EnvironmentRow](r, o.OrgID) {
-		view := model.EnvironmentGroupView{Environment: e.Name, GroupViews: peopled(r, lookup.OwnerOf(e)), HostGroupViews: []model.HostGroupView{}}
+		view := model.EnvironmentGroupView{
+			Environment:    e.Name,
+			GroupViews:     peopled(r, lookup.OwnerOf(e)),
+			HostGroupViews: []model.HostGroupView{},
+		}
 		for _, h := range lookup.Hosts(r, o.OrgID, e.ID) {
-			view.HostGroupViews = append(view.HostGroupViews, model.HostGroupView{Host: h.Name, GroupViews: peopled(r, lookup.OwnerOf(h))})
+			view.HostGroupViews = append(view.HostGroupViews, model.HostGroupView{
+				Host:       h.Name,
+				GroupViews: peopled(r, lookup.OwnerOf(h)),
+			})
 		}
 		t.EnvironmentGroupViews = append(t.EnvironmentGroupViews, view)
 	}
@@ -359,5 +391,6 @@ func UserByID(r state.Reader, userID string) (*model.UserRow, error) {
 
 // Users lists all users by name.
 func Users(r state.Reader) []*model.UserRow {
-	return lookup.SortedByName(state.List[model.UserRow](r, model.AllUsers), func(u *model.UserRow) string { return u.Username })
+	return lookup.SortedByName(state.List[model.UserRow](r, model.AllUsers),
+		func(u *model.UserRow) string { return u.Username })
 }

@@ -56,13 +56,15 @@ func TestUsersAndGroups(t *testing.T) {
 	})
 	env := w.owner(model.LevelEnvironment, w.env)
 	w.do(func(tx *state.Tx) error {
-		g, err := account.UpdateGroup(tx, env, "users", []byte(`{"name":"users","users":[{"username":"bob"},{"username":"bob"}]}`), true)
+		g, err := account.UpdateGroup(tx, env, "users",
+			[]byte(`{"name":"users","users":[{"username":"bob"},{"username":"bob"}]}`), true)
 		if len(g.Users) != 1 || g.Users[0].Fullname != "Bob" || g.Organization != "Demo" {
 			t.Errorf("group %+v", g)
 		}
 		return err
 	})
-	if got := account.Memberships(w.db.Local(), id); !slices.Equal(got, []account.Membership{{Owner: env, Group: "users"}}) {
+	if got := account.Memberships(w.db.Local(), id); !slices.Equal(got,
+		[]account.Membership{{Owner: env, Group: "users"}}) {
 		t.Errorf("memberships %+v", got)
 	}
 	w.refused(model.NotFound, "the groups are", func(tx *state.Tx) error {
@@ -70,7 +72,8 @@ func TestUsersAndGroups(t *testing.T) {
 		return err
 	})
 	tree, err := account.GroupTree(w.db.Local(), w.owner(model.LevelOrganization, w.org))
-	if err != nil || len(tree.GroupViews) != 0 || len(tree.EnvironmentGroupViews) != 1 || tree.EnvironmentGroupViews[0].GroupViews[0].Name != "users" {
+	if err != nil || len(tree.GroupViews) != 0 || len(tree.EnvironmentGroupViews) != 1 ||
+		tree.EnvironmentGroupViews[0].GroupViews[0].Name != "users" {
 		t.Errorf("tree %+v %v", tree, err)
 	}
 	if got := account.Groups(w.db.Local(), env); len(got) != 6 || got[0].UUID == got[1].UUID {
@@ -115,7 +118,8 @@ func TestApplicationKeys(t *testing.T) {
 	}
 	later := w.db.Local().Now().Add(2 * time.Hour)
 	w.db.SetClock(func() time.Time { return later })
-	if _, err := account.KeyByToken(w.db.Local(), token.Token); model.CodeOf(err) != model.Unauthenticated || !strings.Contains(err.Error(), "expired") {
+	if _, err := account.KeyByToken(w.db.Local(), token.Token); model.CodeOf(err) != model.Unauthenticated ||
+		!strings.Contains(err.Error(), "expired") {
 		t.Errorf("an expired key: %v", err)
 	}
 	w.do(func(tx *state.Tx) error {
@@ -125,7 +129,8 @@ func TestApplicationKeys(t *testing.T) {
 		}
 		return err
 	})
-	if _, err := account.KeyByAccess(w.db.Local(), pair.AccessKey, pair.SecretKey); model.CodeOf(err) != model.Unauthenticated {
+	if _, err := account.KeyByAccess(w.db.Local(), pair.AccessKey,
+		pair.SecretKey); model.CodeOf(err) != model.Unauthenticated {
 		t.Errorf("the old secret: %v", err)
 	}
 	w.do(func(tx *state.Tx) error {
@@ -149,8 +154,10 @@ func TestApplicationKeys(t *testing.T) {
 	})
 	w.do(func(tx *state.Tx) error { return account.DeleteApplicationKey(tx, w.org, "u") })
 	for text, doc := range map[string]model.ApplicationKey{
-		"method is": {Name: "x", Method: "SMOKE", Group: "admin"}, "group is": {Name: "x", Method: "TOKEN", Group: "root"}, "name is missing": {Method: "TOKEN", Group: "admin"},
-		"expirationDate": {Name: "x", Method: "TOKEN", Group: "admin", ExpirationDate: "soon"},
+		"method is":       {Name: "x", Method: "SMOKE", Group: "admin"},
+		"group is":        {Name: "x", Method: "TOKEN", Group: "root"},
+		"name is missing": {Method: "TOKEN", Group: "admin"},
+		"expirationDate":  {Name: "x", Method: "TOKEN", Group: "admin", ExpirationDate: "soon"},
 	} {
 		w.refused(model.Invalid, text, func(tx *state.Tx) error {
 			_, err := account.CreateApplicationKey(tx, w.org, doc, "bob")

@@ -71,19 +71,29 @@ func TestResourceThatCannotBeCheckedIsComplianceError(t *testing.T) {
 	w.App(rulestest.WebApp)
 	h := enrollWithWeb(w)
 	w.Finish(h)
-	w.Set(w.Owner(model.LevelHost, h), model.Setting{Key: "pass", Value: rulestest.Value(`"tr0ub4dor"`), Schema: rulestest.Value(`{"secret":true}`)})
+	w.Set(w.Owner(model.LevelHost, h), model.Setting{
+		Key:    "pass",
+		Value:  rulestest.Value(`"tr0ub4dor"`),
+		Schema: rulestest.Value(`{"secret":true}`),
+	})
 	at := time.Now()
 	w.Do(func(tx *state.Tx) error {
 		return agents.RecordAlert(tx, "a1", agents.Observation{
-			Origin: model.Origin{Application: "web", Type: "files", Name: "conf"}, Collection: "files", Resource: "/conf",
-			Sequence: 5, Expected: rulestest.Value(`{"error":""}`), Observed: rulestest.Value(`{"error":"/conf/tr0ub4dor is a directory"}`), At: at,
+			Origin:     model.Origin{Application: "web", Type: "files", Name: "conf"},
+			Collection: "files",
+			Resource:   "/conf",
+			Sequence:   5,
+			Expected:   rulestest.Value(`{"error":""}`),
+			Observed:   rulestest.Value(`{"error":"/conf/tr0ub4dor is a directory"}`),
+			At:         at,
 		}, rulestest.AlertLimits)
 	})
 	if doc := w.HostDoc(h); doc.State != "ERROR" {
 		t.Errorf("the host is %s", doc.State)
 	}
 	list, err := agents.ComplianceErrors(w.DB.Local(), w.Org, h, plan.SeeAll)
-	if err != nil || len(list) != 1 || !slices.Contains(list[0].Differences, "cannot be checked: /conf/******** is a directory") {
+	if err != nil || len(list) != 1 ||
+		!slices.Contains(list[0].Differences, "cannot be checked: /conf/******** is a directory") {
 		t.Fatalf("compliance errors: %+v %v", list, err)
 	}
 	w.Alert("a1", 6, at.Add(time.Second), true, "")
@@ -97,18 +107,28 @@ func TestSecretsThatPeopleWriteOnMachinesAreMaskedInDrift(t *testing.T) {
 	w := rulestest.New(t)
 	w.App(rulestest.WebApp)
 	h := enrollWithWeb(w)
-	w.Set(w.Owner(model.LevelHost, h), model.Setting{Key: "pass", Value: rulestest.Value(`"tr0ub4dor"`), Schema: rulestest.Value(`{"secret":true}`)})
+	w.Set(w.Owner(model.LevelHost, h), model.Setting{
+		Key:    "pass",
+		Value:  rulestest.Value(`"tr0ub4dor"`),
+		Schema: rulestest.Value(`{"secret":true}`),
+	})
 	attributes := map[string]string{"users": "gecos", "repos": "location", "lines": "line"}
 	for kind, attribute := range attributes {
 		w.Do(func(tx *state.Tx) error {
 			return agents.RecordAlert(tx, "a1", agents.Observation{
-				Origin: model.Origin{Application: "web", Type: kind, Name: "x"}, Collection: kind, Resource: "x", Sequence: 1, At: time.Now(),
-				Expected: model.ToJSON(map[string]string{attribute: "a"}), Observed: model.ToJSON(map[string]string{attribute: "a/tr0ub4dor"}),
+				Origin:     model.Origin{Application: "web", Type: kind, Name: "x"},
+				Collection: kind,
+				Resource:   "x",
+				Sequence:   1,
+				At:         time.Now(),
+				Expected:   model.ToJSON(map[string]string{attribute: "a"}),
+				Observed:   model.ToJSON(map[string]string{attribute: "a/tr0ub4dor"}),
 			}, rulestest.AlertLimits)
 		})
 	}
 	list, err := agents.ComplianceErrors(w.DB.Local(), w.Org, h, plan.SeeAll)
-	if shown := string(model.ToJSON(list)); err != nil || len(list) != len(attributes) || strings.Contains(shown, "tr0ub4dor") {
+	if shown := string(model.ToJSON(list)); err != nil || len(list) != len(attributes) ||
+		strings.Contains(shown, "tr0ub4dor") {
 		t.Errorf("compliance errors: %s %v", shown, err)
 	}
 }
@@ -118,7 +138,11 @@ func TestAlertsAreBounded(t *testing.T) {
 	w := rulestest.New(t)
 	w.App(rulestest.WebApp)
 	h := enrollWithWeb(w)
-	attrs := map[string]any{"long": strings.Repeat("x", 1<<20), "nested": map[string]string{"y": strings.Repeat("y", 1<<20)}, "mode": "644"}
+	attrs := map[string]any{
+		"long":   strings.Repeat("x", 1<<20),
+		"nested": map[string]string{"y": strings.Repeat("y", 1<<20)},
+		"mode":   "644",
+	}
 	for i := range 500 {
 		attrs[fmt.Sprintf("z%03d", i)] = strings.Repeat("z", 500)
 	}
@@ -129,19 +153,25 @@ func TestAlertsAreBounded(t *testing.T) {
 		t.Fatalf("%d bytes, %v", len(got.CurrentState), err)
 	}
 	var kept struct{ Mode, Long, Nested string }
-	if err := json.Unmarshal(got.CurrentState, &kept); err != nil || kept.Mode != "644" || !strings.Contains(kept.Long, "left out") || !strings.Contains(kept.Nested, "left out") {
+	if err := json.Unmarshal(got.CurrentState, &kept); err != nil || kept.Mode != "644" ||
+		!strings.Contains(kept.Long, "left out") || !strings.Contains(kept.Nested, "left out") {
 		t.Errorf("kept %.200v %v", kept, err)
 	}
 	for _, name := range []string{"a\x00b", "a\nb", strings.Repeat("n", 300)} {
 		w.Refused(model.Invalid, "invalid resource name", func(tx *state.Tx) error {
 			return agents.RecordAlert(tx, "a1", agents.Observation{
-				Origin: model.Origin{Application: "web", Type: "files", Name: name}, Collection: "files", Resource: "/conf", Sequence: 9, At: time.Now(),
+				Origin:     model.Origin{Application: "web", Type: "files", Name: name},
+				Collection: "files",
+				Resource:   "/conf",
+				Sequence:   9,
+				At:         time.Now(),
 			}, rulestest.AlertLimits)
 		})
 	}
 }
 
-// TestInventedDriftIsBounded reports resources that nobody declared, under the name of an application that is installed.
+// TestInventedDriftIsBounded reports resources that nobody declared, under the name of an application that is
+// installed.
 func TestInventedDriftIsBounded(t *testing.T) {
 	t.Parallel()
 	w := rulestest.New(t)
@@ -150,8 +180,14 @@ func TestInventedDriftIsBounded(t *testing.T) {
 	few := agents.ComplianceLimits{Errors: 20, Bytes: 10_000}
 	for i := range 60 {
 		name := fmt.Sprintf("n%02d", i)
-		o := agents.Observation{Origin: model.Origin{Application: "web", Type: "files", Name: name}, Collection: "files", Resource: name,
-			Sequence: uint64(i + 1), Observed: rulestest.Value(`{"text":"` + strings.Repeat("x", 900) + `"}`), At: time.Now().Add(time.Duration(i) * time.Second)}
+		o := agents.Observation{
+			Origin:     model.Origin{Application: "web", Type: "files", Name: name},
+			Collection: "files",
+			Resource:   name,
+			Sequence:   uint64(i + 1),
+			Observed:   rulestest.Value(`{"text":"` + strings.Repeat("x", 900) + `"}`),
+			At:         time.Now().Add(time.Duration(i) * time.Second),
+		}
 		w.Do(func(tx *state.Tx) error { return agents.RecordAlert(tx, "a1", o, few) })
 		if !agents.AlertRecorded(w.DB.Local(), "a1", o) {
 			t.Fatalf("alert %d is not recorded", i)
@@ -204,10 +240,14 @@ func TestPresenceTransitions(t *testing.T) {
 	is(model.SynapseUp)
 	record(agents.Transition{AgentID: "a1", Version: "v1"})
 	is(model.SynapseDown)
-	since := func() time.Time { p, _ := state.Get[model.Presence](w.DB.Local(), "a1"); return p.Since }
+	since := func() time.Time {
+		p, _ := state.Get[model.Presence](w.DB.Local(), "a1")
+		return p.Since
+	}
 	down := since()
 	w.WritesNothing("what is known", func() {
-		record(agents.Transition{AgentID: "a1"}, agents.Transition{AgentID: "a1", Version: "v1"}, agents.Transition{AgentID: "a9", Up: true})
+		record(agents.Transition{AgentID: "a1"}, agents.Transition{AgentID: "a1", Version: "v1"},
+			agents.Transition{AgentID: "a9", Up: true})
 	})
 	record(agents.Transition{AgentID: "a1", Version: "v2"})
 	if !since().Equal(down) {
@@ -220,7 +260,8 @@ func TestPresenceTransitions(t *testing.T) {
 	}
 }
 
-// The snapshot contains an error that has ended since, and lacks one that was reported since. The agent's next reports correct both.
+// The snapshot contains an error that has ended since, and lacks one that was reported since. The agent's next reports
+// correct both.
 func TestComplianceAfterARestore(t *testing.T) {
 	t.Parallel()
 	at := time.Now()
@@ -243,7 +284,12 @@ func TestComplianceAfterARestore(t *testing.T) {
 	}
 	stand := func(r *restoredWorld, retold uint64) {
 		r.Do(func(tx *state.Tx) error {
-			more, err := agents.RecordSyncState(tx, "a1", agents.SyncState{Epoch: tx.Epoch(), Journal: "J", Complete: true, AlertsReset: retold})
+			more, err := agents.RecordSyncState(tx, "a1", agents.SyncState{
+				Epoch:       tx.Epoch(),
+				Journal:     "J",
+				Complete:    true,
+				AlertsReset: retold,
+			})
 			if more {
 				t.Error("the sync state is not complete")
 			}
@@ -287,21 +333,27 @@ func TestErrorsOfWhatIsGoneFromAnApplicationGo(t *testing.T) {
 	w.Finish(h)
 	w.Do(func(tx *state.Tx) error {
 		for _, name := range []string{"kept", "gone"} {
-			if err := agents.PutCompliance(tx, h, model.Origin{Application: "web", Type: model.TypePackages, Name: name}, nil, nil); err != nil {
+			if err := agents.PutCompliance(tx, h, model.Origin{Application: "web", Type: model.TypePackages, Name: name},
+				nil, nil); err != nil {
 				return err
 			}
 		}
 		return nil
 	})
 	w.Do(func(tx *state.Tx) error {
-		_, err := orchestrate.UpdateApplication(tx, w.Org, app, []byte(`{"packages":[{"name":"kept"}],"services":[]}`), orchestrate.Trigger{})
+		_, err := orchestrate.UpdateApplication(tx, w.Org, app,
+			[]byte(`{"packages":[{"name":"kept"}],"services":[]}`), orchestrate.Trigger{})
 		return err
 	})
 	var did []string
 	for _, task := range w.Change(h).Tasks {
 		did = append(did, task.Description+" "+string(task.Want))
 	}
-	want := []string{"Stop service s unless it ran before ", "Remove or restore package gone ", "Remove or restore service s "}
+	want := []string{
+		"Stop service s unless it ran before ",
+		"Remove or restore package gone ",
+		"Remove or restore service s ",
+	}
 	if !slices.Equal(did, want) {
 		t.Errorf("got %q, want %q", did, want)
 	}
@@ -323,8 +375,16 @@ func TestDriftOfAFileThatIsRenamed(t *testing.T) {
 	since := "" // time of the first report under any name
 	report := func(seq uint64, name string, compliant bool) string {
 		t.Helper()
-		o := agents.Observation{Origin: model.Origin{Application: "web", Type: "files", Name: name}, Collection: "files", Resource: "/" + name,
-			Sequence: seq, Compliant: compliant, Expected: rulestest.Value(`{}`), Observed: rulestest.Value(`{}`), At: time.Now()}
+		o := agents.Observation{
+			Origin:     model.Origin{Application: "web", Type: "files", Name: name},
+			Collection: "files",
+			Resource:   "/" + name,
+			Sequence:   seq,
+			Compliant:  compliant,
+			Expected:   rulestest.Value(`{}`),
+			Observed:   rulestest.Value(`{}`),
+			At:         time.Now(),
+		}
 		if name != "other" {
 			o.Resource = "/conf"
 		}

@@ -23,7 +23,8 @@ type Suspension struct {
 	Until          time.Time // zero unless it is waived
 }
 
-// Suspensions lists the resources of a host that have a waiver, an open question or an adoption under way, in a stable order.
+// Suspensions lists the resources of a host that have a waiver, an open question or an adoption under way, in a stable
+// order.
 func Suspensions(r state.Reader, hostID string) []Suspension {
 	var out []Suspension
 	for _, w := range state.List[model.WaiverRow](r, model.ObjectsOf(hostID)) {
@@ -52,7 +53,12 @@ func awaitsChanges(r state.Reader, orgID, hostID string) bool {
 func ResourceOf(r state.Reader, c *model.ComplianceRow) model.HostResource {
 	id := declaredKey(r, c)
 	return model.HostResource{
-		OrgID: c.OrgID, HostID: c.HostID, AppID: c.AppID, Type: c.Type, Name: c.Name, ID: id,
+		OrgID:    c.OrgID,
+		HostID:   c.HostID,
+		AppID:    c.AppID,
+		Type:     c.Type,
+		Name:     c.Name,
+		ID:       id,
 		Resource: cmp.Or(c.Resource, resourceID(c.Type, id)),
 	}
 }
@@ -64,7 +70,8 @@ func OriginOf(r state.Reader, res *model.HostResource) model.Origin {
 
 // isAbout reports whether a compliance error is that of a resource of the same host.
 func isAbout(c *model.ComplianceRow, res *model.HostResource) bool {
-	return c.Resource == res.Resource || (c.Resource == "" && c.AppID == res.AppID && c.Type == res.Type && c.Name == res.Name)
+	return c.Resource == res.Resource ||
+		(c.Resource == "" && c.AppID == res.AppID && c.Type == res.Type && c.Name == res.Name)
 }
 
 // DriftOf returns the compliance error of a resource, or nil.
@@ -77,7 +84,8 @@ func DriftOf(r state.Reader, res *model.HostResource) *model.ComplianceRow {
 	return nil
 }
 
-// waiverOf returns the waiver of a drifted resource, or nil. It reads a range, so that a commit about many errors stays small.
+// waiverOf returns the waiver of a drifted resource, or nil. It reads a range, so that a commit about many errors stays
+// small.
 func waiverOf(r state.Reader, c *model.ComplianceRow) *model.WaiverRow {
 	for _, w := range state.List[model.WaiverRow](r, model.ObjectsOf(c.HostID)) {
 		if isAbout(c, &w.HostResource) {
@@ -97,8 +105,8 @@ func openQuestion(r state.Reader, c *model.ComplianceRow) *model.QuestionRow {
 	return nil
 }
 
-// moveAnswers gives the waiver or the open question of a drifted resource its present application and name. They would otherwise be
-// deleted with an application that no longer has the compliance error.
+// moveAnswers gives the waiver or the open question of a drifted resource its present application and name. They would
+// otherwise be deleted with an application that no longer has the compliance error.
 func moveAnswers(tx *state.Tx, c *model.ComplianceRow) error {
 	if w := waiverOf(tx, c); w != nil && (w.AppID != c.AppID || w.Name != c.Name) {
 		moved := *w
@@ -146,7 +154,8 @@ func isWaived(r state.Reader, c *model.ComplianceRow) bool {
 // DeleteWaiver deletes a waiver and logs why. If it covered drift, that counts again and is returned.
 func DeleteWaiver(tx *state.Tx, w *model.WaiverRow, why string) (*model.ComplianceRow, error) {
 	state.Delete[model.WaiverRow](tx, w.Key())
-	if err := notify.Host(tx, model.NotificationLogOf, "", w.HostID, OriginOf(tx, &w.HostResource).ID()+": the waiver "+why); err != nil {
+	if err := notify.Host(tx, model.NotificationLogOf, "", w.HostID,
+		OriginOf(tx, &w.HostResource).ID()+": the waiver "+why); err != nil {
 		return nil, err
 	}
 	found := DriftOf(tx, &w.HostResource)
@@ -158,7 +167,8 @@ func DeleteWaiver(tx *state.Tx, w *model.WaiverRow, why string) (*model.Complian
 	return &c, state.Put(tx, &c)
 }
 
-// RecordAnswer closes the open question about a drifted resource and deletes its waiver, since the answer replaces both.
+// RecordAnswer closes the open question about a drifted resource and deletes its waiver, since the answer replaces
+// both.
 func RecordAnswer(tx *state.Tx, c *model.ComplianceRow, answer string) error {
 	if w := waiverOf(tx, c); w != nil {
 		_, err := DeleteWaiver(tx, w, "has ended, since "+tx.Actor()+" chose to "+answer)
@@ -181,7 +191,8 @@ func CloseQuestion(tx *state.Tx, q model.QuestionRow, answer string) error {
 	if err := state.Put(tx, &q); err != nil {
 		return err
 	}
-	return notify.Host(tx, model.NotificationLogOf, model.NoticeQuestion, q.HostID, OriginOf(tx, &q.HostResource).ID()+": "+q.String())
+	return notify.Host(tx, model.NotificationLogOf, model.NoticeQuestion, q.HostID,
+		OriginOf(tx, &q.HostResource).ID()+": "+q.String())
 }
 
 // DeleteAnswers deletes the waivers and questions of the resources of a host that match.

@@ -43,8 +43,8 @@ func DeleteApplied(tx *state.Tx, hostID string) {
 	}
 }
 
-// recordApplied records what a change that has ended did to the machine. A change that succeeds brings the machine to the description,
-// so nothing is rendered then. late says that the results came after the change had expired.
+// recordApplied records what a change that has ended did to the machine. A change that succeeds brings the machine to
+// the description, so nothing is rendered then. late says that the results came after the change had expired.
 func recordApplied(tx *state.Tx, c *model.Change, late bool) error {
 	return editApplied(tx, c.HostID, func(a *model.AppliedRow) error {
 		tasks := c.Tasks
@@ -54,7 +54,8 @@ func recordApplied(tx *state.Tx, c *model.Change, late bool) error {
 			}
 			tasks = tasks[catalog.Tasks:]
 		}
-		if n := len(a.Catalogs) - spareCatalogs; n > 0 && n > 2*len(state.Keys[model.ContextRow](tx.Untracked(), model.ContextsOf(c.HostID))) {
+		if n := len(a.Catalogs) - spareCatalogs; n > 0 &&
+			n > 2*len(state.Keys[model.ContextRow](tx.Untracked(), model.ContextsOf(c.HostID))) {
 			var err error
 			if a.Catalogs, err = putCatalogs(tx, a.OrgID, plan.AppliedTasks(tx, a)); err != nil {
 				return err
@@ -99,14 +100,15 @@ func addCatalog(tx *state.Tx, a *model.AppliedRow, catalog model.Catalog, tasks 
 	return err
 }
 
-// CompareApplied records whether the description of a host is ahead of its machine: now, or when its last open change ends. Call it after
-// a write that may change the description without queueing the difference. It does nothing in a dry run, whose response must not depend
-// on secrets.
+// CompareApplied records whether the description of a host is ahead of its machine: now, or when its last open change
+// ends. Call it after a write that may change the description without queueing the difference. It does nothing in a dry
+// run, whose response must not depend on secrets.
 func CompareApplied(tx *state.Tx, hostID string) error {
 	if tx.IsDryRun() {
 		return nil
 	}
-	if facts, ok := state.Edit[model.FactsRow](tx, hostID); ok && len(facts.Held) > 0 && !facts.Pending { // the write may have removed the reason
+	// The write may have removed the reason.
+	if facts, ok := state.Edit[model.FactsRow](tx, hostID); ok && len(facts.Held) > 0 && !facts.Pending {
 		facts.Pending = true
 		if err := state.Put(tx, facts); err != nil {
 			return err
@@ -127,7 +129,9 @@ func compareIfIdle(tx *state.Tx, a *model.AppliedRow) error {
 	found := plan.NotApplied(tx, a)
 	a.Withdrawn = slices.DeleteFunc(a.Withdrawn, func(w model.Withdrawn) bool {
 		name := lookup.ApplicationName(tx, w.AppID)
-		return !slices.ContainsFunc(found, func(u plan.Unapplied) bool { return w.AppID == "" || u.Origin.Application == name })
+		return !slices.ContainsFunc(found, func(u plan.Unapplied) bool {
+			return w.AppID == "" || u.Origin.Application == name
+		})
 	})
 	if len(found) == 0 {
 		a.Expansions = nil
@@ -156,7 +160,8 @@ func recordWithdrawn(tx *state.Tx, c *model.Change) error {
 		// The host may keep this for long, and a check needs its author.
 		w.Waves.Check = ""
 		w.Waves.Soak = ""
-		if app, err := lookup.ByName[model.ApplicationRow](tx.Untracked(), c.OrgID, lookup.WithTasks(tx, c).Tasks[0].Origin.Application); err == nil {
+		if app, err := lookup.ByName[model.ApplicationRow](tx.Untracked(), c.OrgID,
+			lookup.WithTasks(tx, c).Tasks[0].Origin.Application); err == nil {
 			w.AppID = app.ID
 		}
 		a.Withdrawn = append(slices.DeleteFunc(a.Withdrawn, func(old model.Withdrawn) bool {
@@ -166,7 +171,8 @@ func recordWithdrawn(tx *state.Tx, c *model.Change) error {
 	})
 }
 
-// doubtApplied records that a machine carried out changes whose contents are unknown: any resource may differ from its description.
+// doubtApplied records that a machine carried out changes whose contents are unknown: any resource may differ from its
+// description.
 func doubtApplied(tx *state.Tx, hostID string) error {
 	return editApplied(tx, hostID, func(a *model.AppliedRow) (err error) {
 		tasks := plan.AppliedTasks(tx, a)
@@ -179,7 +185,8 @@ func doubtApplied(tx *state.Tx, hostID string) error {
 	})
 }
 
-// RecordSecrets remembers the secret values of a host that is about to get some, so that they stay masked after they change.
+// RecordSecrets remembers the secret values of a host that is about to get some, so that they stay masked after they
+// change.
 func RecordSecrets(tx *state.Tx, h *model.HostRow) error {
 	return editApplied(tx, h.ID, func(a *model.AppliedRow) (err error) {
 		a.Secrets, err = state.PutContent(tx, h.OrgID, plan.SecretHistory(tx.Untracked(), h))
@@ -187,12 +194,16 @@ func RecordSecrets(tx *state.Tx, h *model.HostRow) error {
 	})
 }
 
-// RecordExpansion remembers the last expansion of an application that cannot be expanded any more, until its host is applied again.
+// RecordExpansion remembers the last expansion of an application that cannot be expanded any more, until its host is
+// applied again.
 func RecordExpansion(tx *state.Tx, ctx *model.ContextRow, app *model.ApplicationRow) error {
 	return editApplied(tx, ctx.HostID, func(a *model.AppliedRow) (err error) {
 		all := map[string]string{}
 		maps.Copy(all, a.Expansions)
-		maps.DeleteFunc(all, func(id, _ string) bool { _, installed := state.Get[model.ContextRow](tx, id); return !installed })
+		maps.DeleteFunc(all, func(id, _ string) bool {
+			_, installed := state.Get[model.ContextRow](tx, id)
+			return !installed
+		})
 		all[ctx.ID], err = state.PutContent(tx, ctx.OrgID, app.EncodeExpansion())
 		a.Expansions = all
 		return err

@@ -11,7 +11,8 @@ import (
 // maxCause is the length of a likely cause in bytes.
 const maxCause = 400
 
-// cleanCause returns an agent's text as one short line without control characters, since it appears in logs, mails and terminals.
+// cleanCause returns an agent's text as one short line without control characters, since it appears in logs, mails and
+// terminals.
 func cleanCause(text string) string {
 	words := strings.FieldsFunc(model.CutText(text, maxCause), func(r rune) bool { return !unicode.IsPrint(r) })
 	return strings.Join(words, " ")

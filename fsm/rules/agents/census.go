@@ -11,8 +11,8 @@ import (
 // Census describes the agents of all organizations.
 type Census struct {
 	Online, Offline int
-	// OldestDue is the change that has been due for the longest time, or nil. A change is due if nothing holds it back, and its agent
-	// is connected but has not begun it.
+	// OldestDue is the change that has been due for the longest time, or nil. A change is due if nothing holds it back,
+	// and its agent is connected but has not begun it.
 	OldestDue *model.Change
 	DueSince  time.Time
 }

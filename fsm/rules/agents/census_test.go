@@ -16,7 +16,8 @@ func TestChangeIsDueUntilItsConnectedAgentBeginsIt(t *testing.T) {
 	expect := func(when string, online int, due *model.Change) agents.Census {
 		t.Helper()
 		c := agents.TakeCensus(w.DB.Local())
-		if c.Online != online || c.Offline != 1-online || (c.OldestDue == nil) != (due == nil) || (due != nil && c.OldestDue.ID != due.ID) {
+		if c.Online != online || c.Offline != 1-online || (c.OldestDue == nil) != (due == nil) ||
+			(due != nil && c.OldestDue.ID != due.ID) {
 			t.Errorf("%s: %+v", when, c)
 		}
 		return c

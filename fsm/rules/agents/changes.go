@@ -18,8 +18,8 @@ func EditChange(tx *state.Tx, id string) (*model.Change, bool) {
 	return lookup.WithTasks(tx, c), true
 }
 
-// PutChange writes a change with the results of its tasks. Long strings are truncated, so that the change fits a commit. When the
-// change ends, it records what the machine has got.
+// PutChange writes a change with the results of its tasks. Long strings are truncated, so that the change fits a
+// commit. When the change ends, it records what the machine has got.
 func PutChange(tx *state.Tx, c *model.Change) error {
 	c.StoreResults()
 	room := maxTexts
@@ -89,7 +89,8 @@ func EndPending(c *model.Change, text string, interrupted bool) {
 	c.Done = true
 }
 
-// NewestChanges yields the changes of a host down to a number, the newest first. It reads only as far as the caller goes.
+// NewestChanges yields the changes of a host down to a number, the newest first. It reads only as far as the caller
+// goes.
 func NewestChanges(r state.Reader, hostID string, lowest int) iter.Seq[*model.Change] {
 	return func(yield func(*model.Change) bool) {
 		counter, ok := state.Get[model.ChangeCounter](r, hostID)

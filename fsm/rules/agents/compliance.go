@@ -17,8 +17,8 @@ import (
 	"github.com/muster-hq/muster/fsm/state"
 )
 
-// complianceRow returns a row with the key of a compliance error. If the agent's application was renamed, it is found by the
-// resource that it declares.
+// complianceRow returns a row with the key of a compliance error. If the agent's application was renamed, it is found
+// by the resource that it declares.
 func complianceRow(r state.Reader, h *model.HostRow, o model.Origin) *model.ComplianceRow {
 	row := &model.ComplianceRow{OrgID: h.OrgID, HostID: h.ID, Application: o.Application, Type: o.Type, Name: o.Name}
 	if ctx, _, err := lookup.ContextByName(r, h.OrgID, h.ID, o.Application); err == nil {
@@ -38,9 +38,9 @@ func complianceRow(r state.Reader, h *model.HostRow, o model.Origin) *model.Comp
 	return row
 }
 
-// PutCompliance writes a compliance error of a host and keeps the time of its first report. expected and observed are JSON
-// objects. It does nothing if the host or its instance was deleted, or if no application on the host declares the resource any
-// more.
+// PutCompliance writes a compliance error of a host and keeps the time of its first report. expected and observed are
+// JSON objects. It does nothing if the host or its instance was deleted, or if no application on the host declares the
+// resource any more.
 func PutCompliance(tx *state.Tx, hostID string, o model.Origin, expected, observed json.RawMessage) error {
 	seen := Observation{Origin: o, Expected: expected, Observed: observed}
 	return putCompliance(tx, hostID, seen, &model.AlertMark{}, ComplianceLimits{Errors: math.MaxInt, Bytes: math.MaxInt})
@@ -79,7 +79,8 @@ func putCompliance(tx *state.Tx, hostID string, o Observation, by *model.AlertMa
 	}
 	if o.Correction.Hindered() {
 		row.Correction = o.Correction
-		row.Correction.Error = cleanCause(plan.MaskTexts(tx.Untracked(), hostID, Truncate(o.Correction.Error, plan.MaxMasked))[0])
+		row.Correction.Error = cleanCause(
+			plan.MaskTexts(tx.Untracked(), hostID, Truncate(o.Correction.Error, plan.MaxMasked))[0])
 	}
 	hideOutput(tx, row)
 	row.Sync, row.Message = plan.Sentence(row, o.Resource)
@@ -91,7 +92,8 @@ func putCompliance(tx *state.Tx, hostID string, o Observation, by *model.AlertMa
 	}
 	old := lastReported(tx, row)
 	if old != nil {
-		if old.Key() == row.Key() && bytes.Equal(old.Expected, row.Expected) && bytes.Equal(old.Observed, row.Observed) && old.Sequence == row.Sequence {
+		if old.Key() == row.Key() && bytes.Equal(old.Expected, row.Expected) &&
+			bytes.Equal(old.Observed, row.Observed) && old.Sequence == row.Sequence {
 			return nil
 		}
 		row.Since = old.Since
@@ -128,7 +130,8 @@ func declaredKey(r state.Reader, c *model.ComplianceRow) string {
 	return c.Name
 }
 
-// complianceIsFull reports whether a host has as many compliance errors as it may have. The last one is announced on the host.
+// complianceIsFull reports whether a host has as many compliance errors as it may have. The last one is announced on
+// the host.
 func complianceIsFull(tx *state.Tx, hostID string, limit int) (bool, error) {
 	n := len(state.Keys[model.ComplianceRow](tx, model.ComplianceOf(hostID)))
 	if n != limit-1 {
@@ -148,13 +151,16 @@ func omitLargeStates(tx *state.Tx, row *model.ComplianceRow, limit int) {
 	}
 	if size > limit {
 		row.Expected = json.RawMessage(`{}`)
-		row.Observed = model.ToJSON(map[string]string{"omitted": "the states of the drifted resources of this host are too large"})
+		row.Observed = model.ToJSON(map[string]string{
+			"omitted": "the states of the drifted resources of this host are too large",
+		})
 	}
 }
 
 // deleteOldMarks deletes the older half of an agent's marks if there is no room for a new one.
 func deleteOldMarks(tx *state.Tx, mark *model.AlertMark, limit int) {
-	if _, known := state.Get[model.AlertMark](tx, mark.Key()); known || len(state.Keys[model.AlertMark](tx, model.AlertMarksOf(mark.AgentID))) < limit {
+	if _, known := state.Get[model.AlertMark](tx, mark.Key()); known ||
+		len(state.Keys[model.AlertMark](tx, model.AlertMarksOf(mark.AgentID))) < limit {
 		return
 	}
 	marks := state.List[model.AlertMark](tx, model.AlertMarksOf(mark.AgentID))
@@ -164,8 +170,8 @@ func deleteOldMarks(tx *state.Tx, mark *model.AlertMark, limit int) {
 	}
 }
 
-// object returns raw as a compact JSON object; anything else becomes an empty one (contract section 3.6). So does an object with
-// duplicate names or invalid Unicode, which clients could not read.
+// object returns raw as a compact JSON object; anything else becomes an empty one (contract section 3.6). So does an
+// object with duplicate names or invalid Unicode, which clients could not read.
 func object(raw json.RawMessage) json.RawMessage {
 	var m map[string]json.RawMessage
 	if err := json.Unmarshal(raw, &m); err != nil || m == nil || !jsontext.Value(raw).IsValid() {
@@ -174,9 +180,9 @@ func object(raw json.RawMessage) json.RawMessage {
 	return model.ToJSON(m)
 }
 
-// lastReported returns the existing compliance error of a resource, or nil. If the error has another key, it is deleted: a file
-// may be renamed or move to another application, while the agent still reports it under the old name, and no report would end the
-// old error.
+// lastReported returns the existing compliance error of a resource, or nil. If the error has another key, it is
+// deleted: a file may be renamed or move to another application, while the agent still reports it under the old name,
+// and no report would end the old error.
 func lastReported(tx *state.Tx, row *model.ComplianceRow) (last *model.ComplianceRow) {
 	for _, c := range state.List[model.ComplianceRow](tx, model.ComplianceOf(row.HostID)) {
 		switch {
@@ -214,8 +220,8 @@ func clearCompliance(tx *state.Tx, hostID string, o Observation, by *model.Alert
 	return reportCompliant(tx, hostID, o)
 }
 
-// ComplianceErrors lists the compliance errors of a host by application, type and name. The digests of files that may contain secrets that
-// see hides are masked. Error: NotFound.
+// ComplianceErrors lists the compliance errors of a host by application, type and name. The digests of files that may
+// contain secrets that see hides are masked. Error: NotFound.
 func ComplianceErrors(r state.Reader, orgID, hostID string, see plan.See) ([]model.ComplianceError, error) {
 	if _, err := lookup.ByID[model.HostRow](r, orgID, hostID); err != nil {
 		return nil, err
@@ -231,15 +237,22 @@ func ComplianceErrors(r state.Reader, orgID, hostID string, see plan.See) ([]mod
 	return out, nil
 }
 
-// complianceDoc returns the document of a compliance error. Unless clear, the digests of contents are masked: one of a short secret is soon
-// guessed. The output of programs stays hidden, too.
+// complianceDoc returns the document of a compliance error. Unless clear, the digests of contents are masked: one of a
+// short secret is soon guessed. The output of programs stays hidden, too.
 func complianceDoc(r state.Reader, c *model.ComplianceRow, clear bool) model.ComplianceError {
 	if clear {
 		c = WithOutput(c)
 	}
 	doc := model.ComplianceError{
-		Application: c.Application, Type: model.ResourceType(c.Type), Name: c.Name, Since: model.FormatTime(c.Since),
-		Sync: c.Sync, Message: c.Message, Differences: plan.Differences(c), Cause: c.Cause, Correction: c.Correction,
+		Application: c.Application,
+		Type:        model.ResourceType(c.Type),
+		Name:        c.Name,
+		Since:       model.FormatTime(c.Since),
+		Sync:        c.Sync,
+		Message:     c.Message,
+		Differences: plan.Differences(c),
+		Cause:       c.Cause,
+		Correction:  c.Correction,
 	}
 	doc.ExpectedState, doc.CurrentState = plan.ComplianceStates(r, c)
 	if !clear {
@@ -288,8 +301,11 @@ func complianceAt(r state.Reader, orgID, hostID, appName, typ, name string) (*mo
 	return nil, model.Errorf(model.NotFound, "there is no compliance error applications/%s/%s/%s", appName, typ, name)
 }
 
-// GetComplianceError returns one compliance error like ComplianceErrors; typ is the collection, such as services. Error: NotFound.
-func GetComplianceError(r state.Reader, orgID, hostID, appName, typ, name string, see plan.See) (model.ComplianceError, error) {
+// GetComplianceError returns one compliance error like ComplianceErrors; typ is the collection, such as services.
+// Error: NotFound.
+func GetComplianceError(
+	r state.Reader, orgID, hostID, appName, typ, name string, see plan.See,
+) (model.ComplianceError, error) {
 	c, err := complianceAt(r, orgID, hostID, appName, typ, name)
 	if err != nil {
 		return model.ComplianceError{}, err
@@ -297,19 +313,22 @@ func GetComplianceError(r state.Reader, orgID, hostID, appName, typ, name string
 	return complianceDoc(r, c, see.Secrets(plan.HostSecrets(r, hostID))), nil
 }
 
-// DeleteComplianceError deletes one compliance error. The agent reports it again when the drift changes. Errors: NotFound, Conflict.
+// DeleteComplianceError deletes one compliance error. The agent reports it again when the drift changes. Errors:
+// NotFound, Conflict.
 func DeleteComplianceError(tx *state.Tx, orgID, hostID, appName, typ, name string) error {
 	c, err := complianceAt(tx, orgID, hostID, appName, typ, name)
 	if err != nil {
 		return err
 	}
 	if awaitsAnswer(tx, c) {
-		return model.Errorf(model.Conflict, "%s is waived or has an open question, so its error stays: reapply or adopt it", name)
+		return model.Errorf(model.Conflict, "%s is waived or has an open question, so its error stays: reapply or adopt it",
+			name)
 	}
 	return Dismiss(tx, c)
 }
 
-// DeleteComplianceErrors deletes the compliance errors of a host, except those that are waived or have an open question. Error: NotFound.
+// DeleteComplianceErrors deletes the compliance errors of a host, except those that are waived or have an open
+// question. Error: NotFound.
 func DeleteComplianceErrors(tx *state.Tx, orgID, hostID string) error {
 	if _, err := lookup.ByID[model.HostRow](tx, orgID, hostID); err != nil {
 		return err

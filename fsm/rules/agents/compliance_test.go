@@ -25,26 +25,40 @@ func TestComplianceShowsWholeStates(t *testing.T) {
 		"repositories":[{"name":"our debs","location":"https://deb.example.com s","components":["main"]}]}`)
 	h := w.Host("h1", "all")
 	for _, c := range []struct{ typ, name, expected, observed, wantExpected, wantCurrent string }{
-		{"files", "conf", `{"mode":"0644"}`, `{"mode":"0600"}`, `{"group":"www","mode":"0644","owner":"root","path":"/etc/conf","present":true}`,
+		{"files", "conf", `{"mode":"0644"}`, `{"mode":"0600"}`,
+			`{"group":"www","mode":"0644","owner":"root","path":"/etc/conf","present":true}`,
 			`{"group":"www","mode":"0600","owner":"root","path":"/etc/conf","present":true}`},
-		{"files", "conf", `{"present":true}`, `{"present":false}`, `{"group":"www","mode":"0644","owner":"root","path":"/etc/conf","present":true}`,
+		{"files", "conf", `{"present":true}`, `{"present":false}`,
+			`{"group":"www","mode":"0644","owner":"root","path":"/etc/conf","present":true}`,
 			`{"path":"/etc/conf","present":false}`},
-		{"files", "conf", `{"error":""}`, `{"error":"there is no user www"}`, `{"group":"www","mode":"0644","owner":"root","path":"/etc/conf","present":true}`,
+		{"files", "conf", `{"error":""}`, `{"error":"there is no user www"}`,
+			`{"group":"www","mode":"0644","owner":"root","path":"/etc/conf","present":true}`,
 			`{"error":"there is no user www"}`},
-		{"directories", "data", `{"owner":"root"}`, `{"owner":"eve"}`, `{"mode":"0755","owner":"root","path":"/data","present":true}`,
+		{"directories", "data", `{"owner":"root"}`, `{"owner":"eve"}`,
+			`{"mode":"0755","owner":"root","path":"/data","present":true}`,
 			`{"mode":"0755","owner":"eve","path":"/data","present":true}`},
-		{"services", "nginx", `{"running":true}`, `{"running":false}`, `{"enabled":true,"running":true}`, `{"enabled":true,"running":false}`},
-		{"packages", "nginx", `{"version":"2"}`, `{"version":"1"}`, `{"installed":true,"version":"2"}`, `{"installed":true,"version":"1"}`},
+		{"services", "nginx", `{"running":true}`, `{"running":false}`, `{"enabled":true,"running":true}`,
+			`{"enabled":true,"running":false}`},
+		{"packages", "nginx", `{"version":"2"}`, `{"version":"1"}`, `{"installed":true,"version":"2"}`,
+			`{"installed":true,"version":"1"}`},
 		{"packages", "nginx", `{"installed":true}`, `{"installed":false}`, `{"installed":true}`, `{"installed":false}`},
 		{"users", "bob", `{"group":"www","home":"/home/bob"}`, `{"group":"bob","home":"/"}`,
 			`{"dir":"/home/bob","gecos":"Bob","gid":"www","group":"www","groups":["adm"],"home":"/home/bob","name":"bob","present":true,"shell":"/bin/sh","uid":"7"}`,
 			`{"dir":"/","gecos":"Bob","gid":"bob","group":"bob","groups":["adm"],"home":"/","name":"bob","present":true,"shell":"/bin/sh","uid":"7"}`},
-		{"users", "al", `{"present":true}`, `{"present":false}`, `{"dir":"","gecos":"","gid":"5","groups":[],"name":"al","present":true,"shell":""}`, `{"name":"al","present":false}`},
-		{"groups", "www", `{"gid":33}`, `{"gid":34}`, `{"gid":33,"name":"www","present":true}`, `{"gid":34,"name":"www","present":true}`},
-		{"groups", "any", `{"present":true}`, `{"present":false}`, `{"name":"any","present":true}`, `{"name":"any","present":false}`},
-		{"repos", "our debs", `{"location":"https://deb.example.com s main"}`, `{"location":"https://deb.example.com t main"}`,
-			`{"location":"https://deb.example.com s main","name":"our debs","present":true}`, `{"location":"https://deb.example.com t main","name":"our debs","present":true}`},
-		{"repos", "our debs", `{"present":true}`, `{"present":false}`, `{"location":"https://deb.example.com s main","name":"our debs","present":true}`, `{"name":"our debs","present":false}`},
+		{"users", "al", `{"present":true}`, `{"present":false}`,
+			`{"dir":"","gecos":"","gid":"5","groups":[],"name":"al","present":true,"shell":""}`,
+			`{"name":"al","present":false}`},
+		{"groups", "www", `{"gid":33}`, `{"gid":34}`, `{"gid":33,"name":"www","present":true}`,
+			`{"gid":34,"name":"www","present":true}`},
+		{"groups", "any", `{"present":true}`, `{"present":false}`,
+			`{"name":"any","present":true}`, `{"name":"any","present":false}`},
+		{"repos", "our debs", `{"location":"https://deb.example.com s main"}`,
+			`{"location":"https://deb.example.com t main"}`,
+			`{"location":"https://deb.example.com s main","name":"our debs","present":true}`,
+			`{"location":"https://deb.example.com t main","name":"our debs","present":true}`},
+		{"repos", "our debs", `{"present":true}`, `{"present":false}`,
+			`{"location":"https://deb.example.com s main","name":"our debs","present":true}`,
+			`{"name":"our debs","present":false}`},
 	} {
 		origin := model.Origin{Application: "all", Type: c.typ, Name: c.name}
 		w.Do(func(tx *state.Tx) error {
@@ -59,7 +73,8 @@ func TestComplianceShowsWholeStates(t *testing.T) {
 			t.Errorf("%s %s: expected %s\ncurrent %s", c.typ, c.name, got.ExpectedState, got.CurrentState)
 		}
 		shown := strings.TrimSuffix(got.Type, "Resource") + "s" // as the published client makes the identifier
-		if one, err := agents.GetComplianceError(w.DB.Local(), w.Org, h, "all", shown, c.name, plan.SeeAll); err != nil || string(one.CurrentState) != c.wantCurrent {
+		if one, err := agents.GetComplianceError(w.DB.Local(), w.Org, h, "all", shown, c.name, plan.SeeAll); err != nil ||
+			string(one.CurrentState) != c.wantCurrent {
 			t.Errorf("applications/all/%s/%s: %+v %v", shown, c.name, one, err)
 		}
 		w.Do(func(tx *state.Tx) error { return agents.DeleteComplianceError(tx, w.Org, h, "all", shown, c.name) })
@@ -73,7 +88,8 @@ func TestComplianceOfFileAndDirectoryOfOneName(t *testing.T) {
 	h := w.Host("h1", "all")
 	for _, typ := range []string{"directories", "files"} {
 		w.Do(func(tx *state.Tx) error {
-			return agents.PutCompliance(tx, h, model.Origin{Application: "all", Type: typ, Name: "conf"}, rulestest.Value(`{"mode":"1"}`), rulestest.Value(`{"mode":"2"}`))
+			return agents.PutCompliance(tx, h, model.Origin{Application: "all", Type: typ, Name: "conf"},
+				rulestest.Value(`{"mode":"1"}`), rulestest.Value(`{"mode":"2"}`))
 		})
 	}
 	for _, path := range []string{"/etc/conf", "/etc/conf.d"} {
@@ -117,7 +133,8 @@ func TestComplianceErrors(t *testing.T) {
 	w.Finish(h)
 	put(`{"mode":"600"}`, `{"mode":"1"}`) // the agent still says web
 	list, err := agents.ComplianceErrors(w.DB.Local(), w.Org, h, plan.SeeAll)
-	if err != nil || len(list) != 1 || list[0].Application != "www" || string(list[0].ExpectedState) != `{"mode":"600","path":"/etc/conf","present":true}` {
+	if err != nil || len(list) != 1 || list[0].Application != "www" ||
+		string(list[0].ExpectedState) != `{"mode":"600","path":"/etc/conf","present":true}` {
 		t.Errorf("after a rename: %+v %v", list, err)
 	}
 	w.Do(func(tx *state.Tx) error {

@@ -41,7 +41,11 @@ func Applications(r state.Reader, hostID string) (out []*model.ApplicationRow) {
 // Enforcement returns the mode and the maintenance windows of a host, and with resources also their modes.
 func Enforcement(r state.Reader, h *model.HostRow, resources bool) model.Enforcement {
 	out := model.Enforcement{
-		EffectiveDrift: HostDrift(r, h), Agent: "none", Pause: h.Pause, LocalPause: LocalPause(r, h.ID), Resources: []model.EnforcedResource{},
+		EffectiveDrift: HostDrift(r, h),
+		Agent:          "none",
+		Pause:          h.Pause,
+		LocalPause:     LocalPause(r, h.ID),
+		Resources:      []model.EnforcedResource{},
 	}
 	if p, ok := presenceOfHost(r, h.ID); ok {
 		out.Agent = "disconnected"
@@ -111,11 +115,12 @@ func recordPause(tx *state.Tx, p *model.Presence, t Transition) error {
 	if !ok || old.Local == t.Pause.Local {
 		return nil
 	}
-	return notify.Host(tx, model.NotificationLogOf, "", a.HostID, cmp.Or(t.Pause.Local, "the pause on the machine has ended"))
+	return notify.Host(tx, model.NotificationLogOf, "", a.HostID,
+		cmp.Or(t.Pause.Local, "the pause on the machine has ended"))
 }
 
-// addCorrection adds the agent's failed attempts to the message of a compliance error, and reports the first one and that the agent gave up.
-// old is the previous state of the error, or nil.
+// addCorrection adds the agent's failed attempts to the message of a compliance error, and reports the first one and
+// that the agent gave up. old is the previous state of the error, or nil.
 func addCorrection(tx *state.Tx, o Observation, row, old *model.ComplianceRow) error {
 	c := row.Correction
 	if !c.Hindered() {
@@ -132,7 +137,8 @@ func addCorrection(tx *state.Tx, o Observation, row, old *model.ComplianceRow) e
 	return notify.Host(tx, model.NotificationLogOf, action, row.HostID, o.Origin.ID()+" is not corrected: "+c.String())
 }
 
-// reportCompliant reports the end of a drift. A correction has the machine's time, since it may have happened without a connection.
+// reportCompliant reports the end of a drift. A correction has the machine's time, since it may have happened without a
+// connection.
 func reportCompliant(tx *state.Tx, hostID string, o Observation) error {
 	if o.Correction.Attempts <= 0 {
 		return notify.Compliant(tx, hostID, o.Origin)

@@ -25,10 +25,11 @@ const (
 // RestoredFailure is the failure of an execution that may have run after the snapshot was taken.
 const RestoredFailure = "interrupted: the cluster was restored or began a new epoch, so it is unknown whether it ran"
 
-// StartExecution offers an execution to the agent of a running host, and makes the host's turn await it. It replaces an earlier one with
-// the same name. The caller stores row. Error: Conflict if the host has no agent.
+// StartExecution offers an execution to the agent of a running host, and makes the host's turn await it. It replaces an
+// earlier one with the same name. The caller stores row. Error: Conflict if the host has no agent.
 func StartExecution(tx *state.Tx, row *model.RolloutHostRow, e model.ExecutionSpec) error {
-	a, ok := state.Find[model.Agent](tx.Untracked(), model.AgentOfHost(cmp.Or(e.On, row.HostID))) // Overdue notices its deletion
+	// Overdue notices its deletion
+	a, ok := state.Find[model.Agent](tx.Untracked(), model.AgentOfHost(cmp.Or(e.On, row.HostID)))
 	if !ok {
 		return model.Errorf(model.Conflict, "the host has no agent")
 	}
@@ -38,8 +39,15 @@ func StartExecution(tx *state.Tx, row *model.RolloutHostRow, e model.ExecutionSp
 	}
 	row.Awaits = e.Name
 	return state.Put(tx, &model.ExecutionRow{
-		ExecutionSpec: e, ID: rand.Text(), Rollout: row.Rollout, OrgID: row.OrgID, HostID: row.HostID, AgentID: a.ID, Epoch: tx.Epoch(),
-		PayloadDigest: payload, Created: tx.Now(),
+		ExecutionSpec: e,
+		ID:            rand.Text(),
+		Rollout:       row.Rollout,
+		OrgID:         row.OrgID,
+		HostID:        row.HostID,
+		AgentID:       a.ID,
+		Epoch:         tx.Epoch(),
+		PayloadDigest: payload,
+		Created:       tx.Now(),
 	})
 }
 
@@ -103,8 +111,8 @@ func editOpenExecution(tx *state.Tx, agentID, id string) (*model.ExecutionRow, b
 	return &own, true
 }
 
-// ClaimExecution decides whether an agent may begin an execution, and returns it if so, or nil. Only the first token is granted. Another
-// one shows that the agent has lost its memory, so the execution is interrupted.
+// ClaimExecution decides whether an agent may begin an execution, and returns it if so, or nil. Only the first token is
+// granted. Another one shows that the agent has lost its memory, so the execution is interrupted.
 func ClaimExecution(tx *state.Tx, agentID, id, token string) (*model.ExecutionRow, error) {
 	e, ok := editOpenExecution(tx, agentID, id)
 	if !ok || Halted(tx, e) {
@@ -151,7 +159,8 @@ type ExecutionOutcome struct {
 	ExitStatus      *int
 }
 
-// RecordOutcomes records results of one organization's agents. room is the number of bytes that the organization may still store.
+// RecordOutcomes records results of one organization's agents. room is the number of bytes that the organization may
+// still store.
 func RecordOutcomes(tx *state.Tx, outcomes []ExecutionOutcome, room int64) (err error) {
 	stored := map[string]int{} // by rollout
 	for _, o := range outcomes {
@@ -252,8 +261,8 @@ func CleanFailure(r state.Reader, hostID, text string) string {
 	return cmp.Or(model.PlainText(Truncate(CleanOutput(r, hostID, text), maxReason)), "failed")
 }
 
-// CleanOutput returns output of a host's machine as it is stored and shown: of limited size, with known secrets masked, and with
-// the characters escaped that could control a terminal.
+// CleanOutput returns output of a host's machine as it is stored and shown: of limited size, with known secrets masked,
+// and with the characters escaped that could control a terminal.
 func CleanOutput(r state.Reader, hostID, text string) string {
 	if text == "" {
 		return ""
@@ -276,5 +285,6 @@ func cutMiddle(text string, limit int) string {
 		return text
 	}
 	half := limit/2 - 32 // leaves room for the note
-	return fmt.Sprintf("%s\n[%d bytes left out]\n%s", strings.ToValidUTF8(text[:half], ""), len(text)-2*half, strings.ToValidUTF8(text[len(text)-half:], ""))
+	return fmt.Sprintf("%s\n[%d bytes left out]\n%s",
+		strings.ToValidUTF8(text[:half], ""), len(text)-2*half, strings.ToValidUTF8(text[len(text)-half:], ""))
 }

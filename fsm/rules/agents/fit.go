@@ -34,7 +34,8 @@ func jsonLen(s string) int {
 	return len(b) - 2
 }
 
-// Truncate keeps the head and tail of a string so that it takes at most limit bytes of JSON, and says how much it omits.
+// Truncate keeps the head and tail of a string so that it takes at most limit bytes of JSON, and says how much it
+// omits.
 func Truncate(s string, limit int) string {
 	if len(s) <= limit && jsonLen(s) <= limit {
 		return strings.ToValidUTF8(s, "\uFFFD")
@@ -42,7 +43,8 @@ func Truncate(s string, limit int) string {
 	for keep := min(len(s), limit); keep > 1; keep = keep * 3 / 4 {
 		head := s[:keep/2]
 		tail := s[len(s)-keep/2:]
-		out := strings.ToValidUTF8(head, "") + fmt.Sprintf("\n... %d bytes left out ...\n", len(s)-len(head)-len(tail)) + strings.ToValidUTF8(tail, "")
+		out := strings.ToValidUTF8(head, "") + fmt.Sprintf("\n... %d bytes left out ...\n",
+			len(s)-len(head)-len(tail)) + strings.ToValidUTF8(tail, "")
 		if jsonLen(out) <= limit {
 			return out
 		}

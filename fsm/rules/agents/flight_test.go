@@ -15,8 +15,8 @@ import (
 	"github.com/muster-hq/muster/fsm/state"
 )
 
-// flight makes random orders: machines enroll and disappear, changes are queued, and orders are created, answered in any order and
-// repeatedly, and expire.
+// flight makes random orders: machines enroll and disappear, changes are queued, and orders are created, answered in
+// any order and repeatedly, and expire.
 type flight struct {
 	*rulestest.World
 	rnd    *rand.Rand
@@ -31,13 +31,18 @@ type sentReply struct {
 	out          agents.StepOutcome
 }
 
-// TestRandomOrders checks after each step that no host has two orders, that an open order has an open change and an agent, and
-// that reported results do not change.
+// TestRandomOrders checks after each step that no host has two orders, that an open order has an open change and an
+// agent, and that reported results do not change.
 func TestRandomOrders(t *testing.T) {
 	t.Parallel()
 	for seed := range uint64(8) {
 		t.Run(fmt.Sprint("seed ", seed), func(t *testing.T) {
-			f := &flight{World: rulestest.New(t), rnd: rand.New(rand.NewPCG(seed, 2)), now: time.Now(), ended: map[string]string{}}
+			f := &flight{
+				World: rulestest.New(t),
+				rnd:   rand.New(rand.NewPCG(seed, 2)),
+				now:   time.Now(),
+				ended: map[string]string{},
+			}
 			f.DB.SetClock(func() time.Time { return f.now })
 			f.Token("any", 0, time.Time{})
 			for range 250 {
@@ -92,7 +97,10 @@ func (f *flight) step() {
 		}
 	}
 	for _, o := range orders {
-		f.Do(func(tx *state.Tx) error { _, err := agents.ExpireOrder(tx, o.ID); return err })
+		f.Do(func(tx *state.Tx) error {
+			_, err := agents.ExpireOrder(tx, o.ID)
+			return err
+		})
 	}
 }
 
@@ -100,7 +108,13 @@ func (f *flight) draftOn(h string) {
 	f.Do(func(tx *state.Tx) error {
 		d := plan.Draft{Description: "walk"}
 		for i := range 1 + f.rnd.IntN(3) {
-			d.Tasks = append(d.Tasks, model.Task{OrderNum: i, Status: model.TaskPending, Collection: "files", Resource: "/x", Verb: "apply"})
+			d.Tasks = append(d.Tasks, model.Task{
+				OrderNum:   i,
+				Status:     model.TaskPending,
+				Collection: "files",
+				Resource:   "/x",
+				Verb:       "apply",
+			})
 		}
 		_, err := orchestrate.QueueChange(tx, h, d)
 		return err

@@ -19,14 +19,15 @@ import (
 	"github.com/muster-hq/muster/fsm/state"
 )
 
-// Signing keys are derived from a cluster key, the organization's seed and their generation. A random key would be missing from a
-// snapshot that is older than the rotation, and after a restore no agent would trust the cluster.
+// Signing keys are derived from a cluster key, the organization's seed and their generation. A random key would be
+// missing from a snapshot that is older than the rotation, and after a restore no agent would trust the cluster.
 
-// maxSealingKeys bounds the keys that a message of an agent is tried with. An agent with an older one repeats its messages after it
-// has got the current keys.
+// maxSealingKeys bounds the keys that a message of an agent is tried with. An agent with an older one repeats its
+// messages after it has got the current keys.
 const maxSealingKeys = 8
 
-// maxLostRotations bounds how far an agent can move the generation, so that a thief of an old secret cannot make it overflow.
+// maxLostRotations bounds how far an agent can move the generation, so that a thief of an old secret cannot make it
+// overflow.
 const maxLostRotations = 1 << 20
 
 // Keys are the keys with which an organization signs the messages for its agents.
@@ -46,8 +47,9 @@ func KeysOf(r state.Reader, orgID string) (Keys, error) {
 	return Keys{Signing: signingKey(row.Secrets[0], row.Public.Generation), Public: row.Public, row: row}, nil
 }
 
-// SealingKeysOf returns the keys that decrypt the messages of an organization's agents, newest first. They are apart from KeysOf, because
-// each key costs a multiplication on its curve, and a message needs only one kind. Error: NotFound.
+// SealingKeysOf returns the keys that decrypt the messages of an organization's agents, newest first. They are apart
+// from KeysOf, because each key costs a multiplication on its curve, and a message needs only one kind. Error:
+// NotFound.
 func SealingKeysOf(r state.Reader, orgID string) ([]*ecdh.PrivateKey, error) {
 	row, ok := state.Get[model.OrgKey](r, orgID)
 	if !ok {
@@ -118,18 +120,22 @@ func putGeneration(tx *state.Tx, row *model.OrgKey, generation uint64) error {
 	row.Secrets = withFirst(row.Secrets, secrets[0])
 	row.SealingKeys = withFirst(row.SealingKeys[:min(len(row.SealingKeys), maxSealingKeys-1)], sealing.Bytes())
 	row.Public = model.OrgPublicKeys{
-		Generation: generation, Signing: signingKey(secrets[0], generation).Public().(ed25519.PublicKey), Sealing: sealing.PublicKey().Bytes(),
+		Generation: generation,
+		Signing:    signingKey(secrets[0], generation).Public().(ed25519.PublicKey),
+		Sealing:    sealing.PublicKey().Bytes(),
 	}
 	return state.Put(tx, row)
 }
 
 // withFirst returns a list that begins with key and has it once.
 func withFirst(keys [][]byte, key []byte) [][]byte {
-	return append([][]byte{key}, slices.DeleteFunc(slices.Clone(keys), func(k []byte) bool { return bytes.Equal(k, key) })...)
+	return append([][]byte{key}, slices.DeleteFunc(slices.Clone(keys), func(k []byte) bool {
+		return bytes.Equal(k, key)
+	})...)
 }
 
-// OvertakeKeys rotates the keys of an organization past those that an agent trusts, if a restore has lost that rotation. Agents never
-// return to an earlier generation. It does nothing if the keys are not the organization's.
+// OvertakeKeys rotates the keys of an organization past those that an agent trusts, if a restore has lost that
+// rotation. Agents never return to an earlier generation. It does nothing if the keys are not the organization's.
 func OvertakeKeys(tx *state.Tx, orgID string, trusted model.OrgPublicKeys) error {
 	k, err := KeysOf(tx, orgID)
 	if err != nil || trusted.Generation < k.Public.Generation || bytes.Equal(trusted.Signing, k.Public.Signing) {
@@ -147,10 +153,12 @@ func OvertakeKeys(tx *state.Tx, orgID string, trusted model.OrgPublicKeys) error
 // organizationsPerCommit bounds a commit of RememberSecrets.
 const organizationsPerCommit = 50
 
-// RememberSecrets lets all organizations in view recognize the signing keys that were derived from the keys of another cluster. A restore
-// needs that if that cluster rotated its keys after the snapshot. The cluster keys themselves are not stored.
+// RememberSecrets lets all organizations in view recognize the signing keys that were derived from the keys of another
+// cluster. A restore needs that if that cluster rotated its keys after the snapshot. The cluster keys themselves are
+// not stored.
 func RememberSecrets(ctx context.Context, db Updater, view *state.View, ring *seal.Keyring) error {
-	for batch := range slices.Chunk(state.Keys[model.OrganizationRow](view, model.AllOrganizations), organizationsPerCommit) {
+	for batch := range slices.Chunk(state.Keys[model.OrganizationRow](view, model.AllOrganizations),
+		organizationsPerCommit) {
 		err := db.Update(ctx, func(tx *state.Tx) error {
 			for _, orgID := range batch {
 				row, ok := state.Edit[model.OrgKey](tx, orgID)
@@ -175,8 +183,8 @@ func RememberSecrets(ctx context.Context, db Updater, view *state.View, ring *se
 	return nil
 }
 
-// RecordKeys records which keys of its organization an agent trusts, and the agent's sealing key if its serial is higher than the
-// recorded one. It does nothing for an agent that was deleted.
+// RecordKeys records which keys of its organization an agent trusts, and the agent's sealing key if its serial is
+// higher than the recorded one. It does nothing for an agent that was deleted.
 func RecordKeys(tx *state.Tx, agentID string, trusted model.OrgPublicKeys, sealingKey []byte, serial uint64) error {
 	a, ok := state.Edit[model.Agent](tx, agentID)
 	if !ok || (a.OrgKeys.Equal(trusted) && serial <= a.SealingSerial) {
@@ -206,13 +214,14 @@ func RotateAgentKeys(tx *state.Tx, orgID string) error {
 	return state.Put(tx, row)
 }
 
-// KeyIsDue reports whether an agent must replace its signing key: that was requested, or the key is older than AgentKeyLife.
+// KeyIsDue reports whether an agent must replace its signing key: that was requested, or the key is older than
+// AgentKeyLife.
 func KeyIsDue(org *model.OrgKey, a *model.Agent, now time.Time) bool {
 	return a.KeyRound < org.AgentRound || now.Sub(cmp.Or(a.KeyReplaced, a.Enrolled, now)) >= AgentKeyLife
 }
 
-// RecordAgentKey replaces the signing key of an agent by next, which the caller has verified as a successor of from. It does nothing
-// if the agent was deleted, or no longer has the key from.
+// RecordAgentKey replaces the signing key of an agent by next, which the caller has verified as a successor of from. It
+// does nothing if the agent was deleted, or no longer has the key from.
 func RecordAgentKey(tx *state.Tx, agentID string, from, next []byte) error {
 	a, ok := state.Edit[model.Agent](tx, agentID)
 	if !ok || !bytes.Equal(a.PublicKey, from) || bytes.Equal(from, next) {
@@ -249,7 +258,8 @@ func AgentsWithOldCA(r state.Reader, ca model.BusCA) (n int) {
 	return n
 }
 
-// AgentsWithOldKeys counts the agents of an organization that have not confirmed its current keys, or not replaced their own on request.
+// AgentsWithOldKeys counts the agents of an organization that have not confirmed its current keys, or not replaced
+// their own on request.
 func AgentsWithOldKeys(r state.Reader, orgID string) (n int) {
 	row, ok := state.Get[model.OrgKey](r, orgID)
 	if !ok || (row.Public.Generation == 0 && row.AgentRound == 0) {
@@ -268,7 +278,8 @@ type Updater interface {
 	Update(ctx context.Context, fn func(tx *state.Tx) error) error
 }
 
-// DeleteOldSealingKeys deletes the earlier sealing keys of the organizations whose agents have all confirmed the current one in view.
+// DeleteOldSealingKeys deletes the earlier sealing keys of the organizations whose agents have all confirmed the
+// current one in view.
 func DeleteOldSealingKeys(ctx context.Context, db Updater, view *state.View) error {
 	for _, seen := range state.List[model.OrgKey](view, model.OrgKeysInRotation) {
 		if AgentsWithOldKeys(view, seen.OrgID) > 0 {

@@ -72,7 +72,8 @@ func TestNewClusterKeyGivesSigningKeysThatOldSecretsDoNotYield(t *testing.T) {
 	w.db.Restore(t, stolen)
 	w.update(func(tx *state.Tx) error { return agents.OvertakeKeys(tx, w.org, withNewKey) })
 	k := w.keys()
-	if k.Public.Generation != 2 || k.SigningKeyOf(w.db.Local(), withNewKey) == nil || k.SigningKeyOf(w.db.Local(), first) == nil {
+	if k.Public.Generation != 2 || k.SigningKeyOf(w.db.Local(), withNewKey) == nil ||
+		k.SigningKeyOf(w.db.Local(), first) == nil {
 		t.Errorf("after a restore, generation %d does not follow both earlier ones", k.Public.Generation)
 	}
 }
@@ -136,7 +137,8 @@ func TestSealedSettingOpensAfterRotationsAndAfterAnOlderRestore(t *testing.T) {
 	docs = append(docs, sealed("second"))
 	for range 2 {
 		w.update(func(tx *state.Tx) error {
-			return orchestrate.BulkSettings(tx, model.Owner{Level: model.LevelOrganization, OrgID: w.org, ID: w.org}, docs, true, orchestrate.Trigger{})
+			return orchestrate.BulkSettings(tx, model.Owner{Level: model.LevelOrganization, OrgID: w.org, ID: w.org},
+				docs, true, orchestrate.Trigger{})
 		})
 		w.db.Restore(t, snapshot)
 	}

@@ -41,8 +41,12 @@ func report(w *rulestest.Synced, name string, compliant bool, limit int) {
 	w.T.Helper()
 	w.Do(func(tx *state.Tx) error {
 		return agents.RecordAlert(tx, "a1", agents.Observation{
-			Origin: model.Origin{Application: "site", Type: "files", Name: name}, Collection: "files", Resource: "/etc/" + name,
-			Sequence: tx.Index(), Compliant: compliant, At: time.Now(),
+			Origin:     model.Origin{Application: "site", Type: "files", Name: name},
+			Collection: "files",
+			Resource:   "/etc/" + name,
+			Sequence:   tx.Index(),
+			Compliant:  compliant,
+			At:         time.Now(),
 		}, agents.ComplianceLimits{Errors: limit, Bytes: 1 << 20})
 	})
 }

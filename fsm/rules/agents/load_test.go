@@ -23,7 +23,10 @@ func TestThousandsOfResourcesFailAreRetriedAndUninstalled(t *testing.T) {
 	w.Do(w.PutTree(w.App(`{"name":"large","trees":[{"name":"t","path":"/s","templates":["*.conf"]}]}`), files...))
 	installApp(w, "large")
 	answer(w, false)
-	w.Do(func(tx *state.Tx) error { _, err := orchestrate.RetryChange(tx, w.Org, w.HostID, 1, false); return err })
+	w.Do(func(tx *state.Tx) error {
+		_, err := orchestrate.RetryChange(tx, w.Org, w.HostID, 1, false)
+		return err
+	})
 	answer(w, true)
 	w.Expect(rulestest.InSync)
 	w.Save(w.At, rulestest.PlainSetting("name", "1"))

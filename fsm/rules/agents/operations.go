@@ -8,14 +8,17 @@ import (
 	"github.com/muster-hq/muster/fsm/state"
 )
 
-// endOperation records a result for the operation of an orchestration that a host has begun last. It returns what the result means for the
-// host, which is RolloutRunning if further operations are to follow.
-func endOperation(tx *state.Tx, row *model.RolloutHostRow, result model.RolloutState, reason string) (model.RolloutState, string) {
+// endOperation records a result for the operation of an orchestration that a host has begun last. It returns what the
+// result means for the host, which is RolloutRunning if further operations are to follow.
+func endOperation(
+	tx *state.Tx, row *model.RolloutHostRow, result model.RolloutState, reason string,
+) (model.RolloutState, string) {
 	last := row.Turn.Last()
 	if last == nil {
 		return result, reason
 	}
-	late := last.State == model.RolloutFailed && result == model.RolloutSucceeded // it replaces the error of an expired order
+	// It replaces the error of an expired order.
+	late := last.State == model.RolloutFailed && result == model.RolloutSucceeded
 	if last.State != model.RolloutRunning && !late {
 		return result, reason
 	}
@@ -33,7 +36,8 @@ func endOperation(tx *state.Tx, row *model.RolloutHostRow, result model.RolloutS
 	case result != model.RolloutSucceeded || row.Turn.Left == 0:
 		return result, reason
 	case late:
-		return model.RolloutFailed, fmt.Sprintf("operation %d has succeeded late: restart the run to go on with the next", len(row.Turn.Begun))
+		return model.RolloutFailed, fmt.Sprintf("operation %d has succeeded late: restart the run to go on with the next",
+			len(row.Turn.Begun))
 	}
 	return model.RolloutRunning, ""
 }

@@ -1,4 +1,5 @@
-// Package agents stores orders to agents and what agents report: replies, alerts, presence, and their sync state after a restore.
+// Package agents stores orders to agents and what agents report: replies, alerts, presence, and their sync state after
+// a restore.
 package agents
 
 import (
@@ -10,9 +11,9 @@ import (
 	"time"
 )
 
-// NextOrder creates the order for the first open change of a host: changes are carried out one at a time, by number (contract
-// section 4.2). It returns false if an order is open already, if the host has no agent or one that is not in sync, or if no
-// change is open, or the first is withheld. id is a random id; term is the leader's.
+// NextOrder creates the order for the first open change of a host: changes are carried out one at a time, by number
+// (contract section 4.2). It returns false if an order is open already, if the host has no agent or one that is not in
+// sync, or if no change is open, or the first is withheld. id is a random id; term is the leader's.
 func NextOrder(tx *state.Tx, hostID, id string, term uint64, ttl time.Duration) (*model.Order, bool, error) {
 	if _, out := state.Find[model.Order](tx, model.OpenOrderOf(hostID)); out {
 		return nil, false, nil
@@ -48,8 +49,16 @@ func NextOrder(tx *state.Tx, hostID, id string, term uint64, ttl time.Duration) 
 		return nil, false, err
 	}
 	o := &model.Order{
-		ID: id, AgentID: agent.ID, HostID: hostID, OrgID: agent.OrgID, ChangeID: change.ID,
-		Epoch: tx.Epoch(), Term: term, Sequence: sync.LastSequence, Issued: tx.Now(), Expires: tx.Now().Add(ttl),
+		ID:       id,
+		AgentID:  agent.ID,
+		HostID:   hostID,
+		OrgID:    agent.OrgID,
+		ChangeID: change.ID,
+		Epoch:    tx.Epoch(),
+		Term:     term,
+		Sequence: sync.LastSequence,
+		Issued:   tx.Now(),
+		Expires:  tx.Now().Add(ttl),
 	}
 	return o, true, state.Put(tx, o)
 }
@@ -70,17 +79,19 @@ func OrderExpiry(r state.Reader, o *model.Order) time.Time {
 	return o.Expires.Add(lookup.LimitStart(r, o.OrgID, o.Issued).Sub(o.Issued))
 }
 
-// ExpireOrder closes an expired order to which its agent never replied: its tasks fail. It returns false if the agent has replied.
+// ExpireOrder closes an expired order to which its agent never replied: its tasks fail. It returns false if the agent
+// has replied.
 func ExpireOrder(tx *state.Tx, id string) (bool, error) {
 	o, ok := state.Edit[model.Order](tx, id)
 	if !ok || o.Done || o.Answered || lookup.Suspended(tx, o.OrgID) || tx.Now().Before(OrderExpiry(tx, o)) {
 		return false, nil
 	}
-	return true, CloseOrder(tx, o, ExpiredPrefix+"the agent did not answer before "+OrderExpiry(tx, o).UTC().Format(time.RFC3339)+"; retry the change once the machine is reachable", false)
+	return true, CloseOrder(tx, o, ExpiredPrefix+"the agent did not answer before "+
+		OrderExpiry(tx, o).UTC().Format(time.RFC3339)+"; retry the change once the machine is reachable", false)
 }
 
-// RefuseOrder closes an order that cannot be sent, for instance because it is too large: its tasks fail with the reason. It
-// returns false if the agent has replied or the order is closed.
+// RefuseOrder closes an order that cannot be sent, for instance because it is too large: its tasks fail with the
+// reason. It returns false if the agent has replied or the order is closed.
 func RefuseOrder(tx *state.Tx, id, reason string) (bool, error) {
 	o, ok := state.Edit[model.Order](tx, id)
 	if !ok || o.Done || o.Answered {

@@ -26,14 +26,16 @@ func TestOrdersOneAtATimeInOrder(t *testing.T) {
 	first := w.Draft(h, 2)
 	second := w.Draft(h, 1)
 	o := w.Order(h, "O1")
-	if o == nil || o.ChangeID != first.ID || o.AgentID != "a1" || o.OrgID != w.Org || o.Term != 3 || o.Sequence != 1 || !o.Expires.After(o.Issued) {
+	if o == nil || o.ChangeID != first.ID || o.AgentID != "a1" || o.OrgID != w.Org || o.Term != 3 ||
+		o.Sequence != 1 || !o.Expires.After(o.Issued) {
 		t.Fatalf("order %+v", o)
 	}
 	if again := w.Order(h, "O2"); again != nil {
 		t.Errorf("a second order at the same time: %+v", again)
 	}
 	w.Reply("a1", "O1", agents.StepOutcome{Step: 1, OK: true, Changed: true})
-	if c := w.Row(first); c.Done || c.Tasks[1].Status != model.TaskOK || !c.Tasks[1].Changed || c.Tasks[0].Status != model.TaskPending {
+	if c := w.Row(first); c.Done || c.Tasks[1].Status != model.TaskOK ||
+		!c.Tasks[1].Changed || c.Tasks[0].Status != model.TaskPending {
 		t.Errorf("after the second step's reply: %+v", c)
 	}
 	w.Reply("a1", "O1", agents.StepOutcome{Step: 0, Error: "no"})
@@ -70,7 +72,8 @@ func TestRepliesThatChangeNothing(t *testing.T) {
 		t.Run(name, func(t *testing.T) { w.WritesNothing(name, func() { w.Reply(r.agent, r.order, r.out) }) })
 	}
 	w.Reply("a1", "O1", agents.StepOutcome{Step: 0, Skipped: true}, agents.StepOutcome{Step: 1, Skipped: true})
-	if row := w.Row(c); !row.Done || row.Tasks[0].Output != "first" || row.Tasks[1].Error != "skipped: an earlier task failed" {
+	if row := w.Row(c); !row.Done || row.Tasks[0].Output != "first" ||
+		row.Tasks[1].Error != "skipped: an earlier task failed" {
 		t.Errorf("after the result of the whole order: %+v", row)
 	}
 }
@@ -102,7 +105,9 @@ func TestLongOutputsAreTruncated(t *testing.T) {
 	w := rulestest.New(t)
 	h := w.Enroll("a1", "h1")
 	for name, text := range map[string]string{
-		"plain": strings.Repeat("0123456789", 20_000), "binary": strings.Repeat("\x00\xff\x1b<", 50_000), "wide": strings.Repeat("ü☃", 40_000),
+		"plain":  strings.Repeat("0123456789", 20_000),
+		"binary": strings.Repeat("\x00\xff\x1b<", 50_000),
+		"wide":   strings.Repeat("ü☃", 40_000),
 	} {
 		t.Run(name, func(t *testing.T) {
 			const steps = 60
@@ -119,7 +124,8 @@ func TestLongOutputsAreTruncated(t *testing.T) {
 				t.Errorf("the change takes %d bytes", len(b))
 			}
 			first := row.Tasks[0]
-			if !strings.HasPrefix(first.Output, "HEAD") || !strings.HasSuffix(first.Output, "TAIL") || !strings.Contains(first.Output, "bytes left out") {
+			if !strings.HasPrefix(first.Output, "HEAD") || !strings.HasSuffix(first.Output, "TAIL") ||
+				!strings.Contains(first.Output, "bytes left out") {
 				t.Errorf("the first output is not its head and tail: %d bytes", len(first.Output))
 			}
 			for i := range row.Tasks {
@@ -141,8 +147,15 @@ func TestChangeWithThousandsOfTasks(t *testing.T) {
 	w.Do(func(tx *state.Tx) (err error) {
 		d := plan.Draft{Description: "huge"}
 		for i := range n {
-			d.Tasks = append(d.Tasks, model.Task{OrderNum: i, Description: "step", Status: model.TaskPending, Collection: "files", Resource: fmt.Sprint("/x", i), Verb: "apply",
-				Origin: model.Origin{Application: fmt.Sprint("app", i/1000)}})
+			d.Tasks = append(d.Tasks, model.Task{
+				OrderNum:    i,
+				Description: "step",
+				Status:      model.TaskPending,
+				Collection:  "files",
+				Resource:    fmt.Sprint("/x", i),
+				Verb:        "apply",
+				Origin:      model.Origin{Application: fmt.Sprint("app", i/1000)},
+			})
 		}
 		c, err = orchestrate.QueueChange(tx, h, d)
 		return err
@@ -161,7 +174,8 @@ func TestChangeWithThousandsOfTasks(t *testing.T) {
 	if size := len(model.ToJSON(row)); size > 200<<10 || !row.Done || len(row.Catalogs) != 10 {
 		t.Errorf("the row has %d bytes and %d catalogs", size, len(row.Catalogs))
 	}
-	if row.Tasks[0].Error != "no such directory" || row.Tasks[1].Status != model.TaskOK || row.Tasks[n-1].Error != "expired: it took too long" || row.Tasks[n-1].Resource != "/x9999" {
+	if row.Tasks[0].Error != "no such directory" || row.Tasks[1].Status != model.TaskOK ||
+		row.Tasks[n-1].Error != "expired: it took too long" || row.Tasks[n-1].Resource != "/x9999" {
 		t.Errorf("%+v %+v %+v", row.Tasks[0], row.Tasks[1], row.Tasks[n-1])
 	}
 }
@@ -191,7 +205,8 @@ func TestExpiredOrders(t *testing.T) {
 		t.Error("an order is closed once")
 	}
 	row := w.Row(c)
-	if !row.Done || !strings.HasPrefix(row.Tasks[1].Error, "expired: ") || !strings.Contains(row.Tasks[1].Error, "retry the change") {
+	if !row.Done || !strings.HasPrefix(row.Tasks[1].Error, "expired: ") ||
+		!strings.Contains(row.Tasks[1].Error, "retry the change") {
 		t.Errorf("%+v", row)
 	}
 	// The agent carried it out after all: the result replaces the expiry.
@@ -203,7 +218,10 @@ func TestExpiredOrders(t *testing.T) {
 	w.Reply("a1", "O2", agents.StepOutcome{Step: 9, OK: true})
 	now = now.Add(2 * time.Hour)
 	w.WritesNothing("the end of an order that was heard of", func() {
-		w.Do(func(tx *state.Tx) error { _, err := agents.ExpireOrder(tx, "O2"); return err })
+		w.Do(func(tx *state.Tx) error {
+			_, err := agents.ExpireOrder(tx, "O2")
+			return err
+		})
 	})
 	if w.Row(next).Done {
 		t.Error("an order that the agent has was closed")
@@ -216,7 +234,10 @@ func TestOrderThatCannotBeSent(t *testing.T) {
 	h := w.Enroll("a1", "h1")
 	c := w.Draft(h, 1)
 	w.Order(h, "O1")
-	w.Do(func(tx *state.Tx) error { _, err := agents.RefuseOrder(tx, "O1", "too large"); return err })
+	w.Do(func(tx *state.Tx) error {
+		_, err := agents.RefuseOrder(tx, "O1", "too large")
+		return err
+	})
 	if row := w.Row(c); !row.Done || row.Tasks[0].Error != "too large" {
 		t.Errorf("%+v", row)
 	}
@@ -224,7 +245,10 @@ func TestOrderThatCannotBeSent(t *testing.T) {
 	w.Order(h, "O2")
 	w.Reply("a1", "O2", agents.StepOutcome{Step: 5})
 	w.WritesNothing("the refusal of an order that the agent has", func() {
-		w.Do(func(tx *state.Tx) error { _, err := agents.RefuseOrder(tx, "O2", "too large"); return err })
+		w.Do(func(tx *state.Tx) error {
+			_, err := agents.RefuseOrder(tx, "O2", "too large")
+			return err
+		})
 	})
 }
 
@@ -239,7 +263,8 @@ func TestDeletedInstanceInterruptsItsChange(t *testing.T) {
 	w.Reply("a1", "O1", agents.StepOutcome{Step: 0, OK: true})
 	w.Do(func(tx *state.Tx) error { return orchestrate.DeleteInstance(tx, w.Org, h) })
 	row := w.Row(out)
-	if !row.Done || row.Tasks[0].Status != model.TaskOK || !row.Tasks[1].Interrupted || !strings.HasPrefix(row.Tasks[1].Error, "interrupted: ") {
+	if !row.Done || row.Tasks[0].Status != model.TaskOK || !row.Tasks[1].Interrupted ||
+		!strings.HasPrefix(row.Tasks[1].Error, "interrupted: ") {
 		t.Errorf("the change that was out: %+v", row)
 	}
 	view := w.DB.Local()

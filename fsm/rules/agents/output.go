@@ -16,9 +16,10 @@ const (
 	HiddenOutput = "the output is hidden because it may contain secrets"
 )
 
-// VisibleTasks returns the tasks of a change for somebody with the given rights. Any program of a host can print what any file of the host
-// contains. So unless all secrets that the host's files have read are visible, output from the machine is hidden, and so is whether a task
-// changed something. If a file could not be rendered, and that depends on secrets, all tasks look alike: the place of the failure would tell.
+// VisibleTasks returns the tasks of a change for somebody with the given rights. Any program of a host can print what
+// any file of the host contains. So unless all secrets that the host's files have read are visible, output from the
+// machine is hidden, and so is whether a task changed something. If a file could not be rendered, and that depends on
+// secrets, all tasks look alike: the place of the failure would tell.
 func VisibleTasks(c *model.Change, see plan.See) []model.Task {
 	if see.Secrets(c.Secrets) {
 		return c.Tasks
@@ -58,7 +59,8 @@ func VisibleTasks(c *model.Change, see plan.See) []model.Task {
 	return out
 }
 
-// maskOutcomes returns results with the host's secrets masked. It resolves the secrets once, however many steps have output.
+// maskOutcomes returns results with the host's secrets masked. It resolves the secrets once, however many steps have
+// output.
 func maskOutcomes(r *state.Tx, hostID string, outs []StepOutcome) []StepOutcome {
 	var at []int
 	var texts []string
@@ -95,11 +97,12 @@ func maskCheckError(r *state.Tx, hostID string, observed json.RawMessage) json.R
 	return model.ToJSON(found)
 }
 
-// hideOutput moves the errors of a check and of a correction to row.Output if the host has secrets, since logs, events and notices reach
-// users who may not see these. The check of a file or a directory runs no program.
+// hideOutput moves the errors of a check and of a correction to row.Output if the host has secrets, since logs, events
+// and notices reach users who may not see these. The check of a file or a directory runs no program.
 func hideOutput(tx *state.Tx, row *model.ComplianceRow) {
 	var found checkError
-	failed := row.Type != model.TypeFiles && row.Type != model.TypeDirectories && json.Unmarshal(row.Observed, &found) == nil && found.Error != ""
+	failed := row.Type != model.TypeFiles && row.Type != model.TypeDirectories &&
+		json.Unmarshal(row.Observed, &found) == nil && found.Error != ""
 	if (!failed && row.Correction.Error == "") || len(plan.HostSecrets(tx.Untracked(), row.HostID)) == 0 {
 		return
 	}
@@ -113,7 +116,8 @@ func hideOutput(tx *state.Tx, row *model.ComplianceRow) {
 	}
 }
 
-// WithOutput returns a copy of a compliance error with its hidden errors, for a caller who may see all secrets of the host.
+// WithOutput returns a copy of a compliance error with its hidden errors, for a caller who may see all secrets of the
+// host.
 func WithOutput(c *model.ComplianceRow) *model.ComplianceRow {
 	out := *c
 	if text := c.Output.Check; text != "" {

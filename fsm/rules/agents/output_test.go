@@ -23,7 +23,14 @@ func TestSecretsAreMaskedInOutput(t *testing.T) {
 	h := w.Host("h1", "db")
 	secret := rulestest.Value(`{"secret": true}`)
 	org := w.Owner(model.LevelOrganization, w.Org)
-	for name, v := range map[string]any{"pw": `p"a'ss\word&1`, "pwlong": `p"a'ss\word&1-and-more`, "tls": key, "short": "42", "flag": true, "list": []string{"first-one", "second-one"}} {
+	for name, v := range map[string]any{
+		"pw":     `p"a'ss\word&1`,
+		"pwlong": `p"a'ss\word&1-and-more`,
+		"tls":    key,
+		"short":  "42",
+		"flag":   true,
+		"list":   []string{"first-one", "second-one"},
+	} {
 		w.Set(org, model.Setting{Key: name, Value: model.ToJSON(v), Schema: secret})
 	}
 	w.Set(w.Owner(model.LevelHost, h), model.Setting{Key: "linked", Link: "organizations/Demo/settings/pw"})
@@ -47,8 +54,9 @@ func TestSecretsAreMaskedInOutput(t *testing.T) {
 		"bob 90125 true":                                "bob ******** true",
 		"GET /?p=p%22a%27ss%5Cword%261&x":               "GET /?p=********&x",
 		"first-onesecond-one":                           "********",
-		long:                                            strings.Repeat("x", 50) + "********\n[1234 bytes left out]\n********" + strings.Repeat("y", 50),
-		"nothing secret":                                "nothing secret",
+		long: strings.Repeat("x", 50) +
+			"********\n[1234 bytes left out]\n********" + strings.Repeat("y", 50),
+		"nothing secret": "nothing secret",
 	} {
 		w.Do(func(tx *state.Tx) error {
 			o, _ := state.Edit[model.Order](tx, "o")
@@ -57,7 +65,14 @@ func TestSecretsAreMaskedInOutput(t *testing.T) {
 			if err := state.Put(tx, o); err != nil {
 				return err
 			}
-			return agents.CreateChange(tx, &model.Change{ID: "c", OrgID: w.Org, HostID: h, OrderNum: 99, Order: "o", Tasks: []model.Task{{Status: model.TaskPending}, {OrderNum: 1, Status: model.TaskPending}}})
+			return agents.CreateChange(tx, &model.Change{
+				ID:       "c",
+				OrgID:    w.Org,
+				HostID:   h,
+				OrderNum: 99,
+				Order:    "o",
+				Tasks:    []model.Task{{Status: model.TaskPending}, {OrderNum: 1, Status: model.TaskPending}},
+			})
 		})
 		w.Do(func(tx *state.Tx) error {
 			return agents.RecordResult(tx, "a", "o", []agents.StepOutcome{{OK: true, Output: printed}})

@@ -27,18 +27,20 @@ func (t Transition) IsNew(p *model.Presence) bool {
 		return true
 	}
 	// Two copies may have different versions.
-	return t.Version != "" && !p.Copied && (p.Version != t.Version || p.Problem != t.Problem || p.Pause != t.Pause || !p.Started.Equal(t.Started))
+	return t.Version != "" && !p.Copied &&
+		(p.Version != t.Version || p.Problem != t.Problem || p.Pause != t.Pause || !p.Started.Equal(t.Started))
 }
 
-// Copied reports whether two machines run an agent with the same identity. It must not get orders then, since only one of the
-// machines would carry out each.
+// Copied reports whether two machines run an agent with the same identity. It must not get orders then, since only one
+// of the machines would carry out each.
 func Copied(r state.Reader, agentID string) bool {
 	p, ok := state.Get[model.Presence](r, agentID)
 	return ok && p.Copied
 }
 
 // copiedText tells users why a host gets no changes.
-const copiedText = "two machines run the agent of this host, because one is a copy of the other: stop the copy, or run muster machine separate"
+const copiedText = "two machines run the agent of this host, because one is a copy of the other: " +
+	"stop the copy, or run muster machine separate"
 
 const problemText = "the agent cannot work: "
 
@@ -108,8 +110,8 @@ func RecordPresence(tx *state.Tx, ts []Transition) error {
 	return recordJournals(tx, ts)
 }
 
-// recordJournals records the journal of each agent. While an agent is not in sync its previous journal stays recorded, which
-// shows whether the journal was lost.
+// recordJournals records the journal of each agent. While an agent is not in sync its previous journal stays recorded,
+// which shows whether the journal was lost.
 func recordJournals(tx *state.Tx, ts []Transition) error {
 	for _, t := range ts {
 		a, ok := state.Get[model.Agent](tx, t.AgentID)
@@ -144,7 +146,8 @@ func JournalChanged(r state.Reader, agentID, journal string) bool {
 // ReportExcess reports on the hosts of agents that they send too many messages. Unknown agents are skipped.
 func ReportExcess(tx *state.Tx, agentIDs []string) error {
 	for _, id := range agentIDs {
-		if err := reportAgent(tx, id, "the agent sends more messages than it may; what exceeds the limit is dropped: look for a second copy of the agent, or restart it"); err != nil {
+		if err := reportAgent(tx, id, "the agent sends more messages than it may; what exceeds the limit is dropped: "+
+			"look for a second copy of the agent, or restart it"); err != nil {
 			return err
 		}
 	}

@@ -9,7 +9,8 @@ import (
 	"github.com/muster-hq/muster/fsm/state"
 )
 
-// rebootDeadline returns when an order with a reboot fails unless its agent, which is offline, returns. It is zero for other orders.
+// rebootDeadline returns when an order with a reboot fails unless its agent, which is offline, returns. It is zero for
+// other orders.
 func rebootDeadline(r state.Reader, o *model.Order) (deadline time.Time, timeout time.Duration) {
 	p, known := state.Get[model.Presence](r, o.AgentID)
 	if !known || p.Up || o.Done {
@@ -33,14 +34,16 @@ func RebootOverdue(r state.Reader, o *model.Order) bool {
 	return timeout > 0 && r.Now().After(deadline)
 }
 
-// ExpireReboot closes an order if RebootOverdue is true. If the machine returns later, its result still replaces the error.
+// ExpireReboot closes an order if RebootOverdue is true. If the machine returns later, its result still replaces the
+// error.
 func ExpireReboot(tx *state.Tx, id string) error {
 	o, ok := state.Edit[model.Order](tx, id)
 	if !ok || !RebootOverdue(tx, o) {
 		return nil
 	}
 	_, timeout := rebootDeadline(tx, o)
-	return CloseOrder(tx, o, fmt.Sprintf("%sthe machine was not back from its reboot within %s: look at its console", ExpiredPrefix, timeout), false)
+	return CloseOrder(tx, o, fmt.Sprintf("%sthe machine was not back from its reboot within %s: look at its console",
+		ExpiredPrefix, timeout), false)
 }
 
 // AwaitsRestart reports whether a host has an agent that has run, but has not started and connected since a time.

@@ -26,8 +26,8 @@ type StepOutcome struct {
 	Ended       int64
 }
 
-// RecordResult records the results of steps. The change is done when all tasks have results. Repeated results, and those for unknown
-// orders or another agent's, are ignored.
+// RecordResult records the results of steps. The change is done when all tasks have results. Repeated results, and
+// those for unknown orders or another agent's, are ignored.
 func RecordResult(tx *state.Tx, agentID, orderID string, outs []StepOutcome) error {
 	o, ok := state.Edit[model.Order](tx, orderID)
 	if !ok || o.AgentID != agentID {
@@ -79,18 +79,21 @@ func awaitsResult(t *model.Task) bool {
 	return t.Status == model.TaskPending || (t.Status == model.TaskError && strings.HasPrefix(t.Error, ExpiredPrefix))
 }
 
-// ResultRecorded reports whether RecordResult has recorded the final result of an order, so that a repetition needs no commit.
+// ResultRecorded reports whether RecordResult has recorded the final result of an order, so that a repetition needs no
+// commit.
 func ResultRecorded(r state.Reader, agentID, orderID string) bool {
 	o, ok := state.Get[model.Order](r, orderID)
 	if !ok || o.AgentID != agentID || !o.Answered || !o.Done {
 		return false
 	}
 	c, ok := state.Get[model.Change](r, o.ChangeID)
-	return !ok || !slices.ContainsFunc(c.Results, func(r model.TaskResult) bool { return strings.HasPrefix(r.Error, ExpiredPrefix) })
+	return !ok || !slices.ContainsFunc(c.Results, func(r model.TaskResult) bool {
+		return strings.HasPrefix(r.Error, ExpiredPrefix)
+	})
 }
 
-// recordTask records the result of a task, and reports whether it was new. It replaces the error of an expired order, which the
-// agent carried out after all.
+// recordTask records the result of a task, and reports whether it was new. It replaces the error of an expired order,
+// which the agent carried out after all.
 func recordTask(c *model.Change, t *model.Task, out StepOutcome) bool {
 	if !awaitsResult(t) {
 		return false
@@ -132,8 +135,8 @@ func endsInFailure(tasks []model.Task) bool {
 	return last >= 0 && tasks[last].Status == model.TaskError && !strings.HasPrefix(tasks[last].Error, CanceledPrefix)
 }
 
-// deleteUnwatched deletes the compliance errors of resources that the agent no longer watches, since no report would end them. It lists
-// the errors: a read for each of thousands of resources would not fit into the commit.
+// deleteUnwatched deletes the compliance errors of resources that the agent no longer watches, since no report would
+// end them. It lists the errors: a read for each of thousands of resources would not fit into the commit.
 func deleteUnwatched(tx *state.Tx, hostID string, tasks []*model.Task) {
 	if len(tasks) == 0 {
 		return
@@ -146,7 +149,11 @@ func deleteUnwatched(tx *state.Tx, hostID string, tasks []*model.Task) {
 	}
 	DeleteAnswers(tx, hostID, func(res *model.HostResource) bool { return ids[res.Resource] && !isAnswered(tx, res) })
 	for _, c := range state.List[model.ComplianceRow](tx, model.ComplianceOf(hostID)) {
-		if ids[c.Resource] || (c.Resource == "" && origins[model.Origin{Application: c.Application, Type: c.Type, Name: c.Name}]) {
+		if ids[c.Resource] || (c.Resource == "" && origins[model.Origin{
+			Application: c.Application,
+			Type:        c.Type,
+			Name:        c.Name,
+		}]) {
 			state.Delete[model.ComplianceRow](tx, c.Key())
 		}
 	}
@@ -178,7 +185,10 @@ type Observation struct {
 // mark returns the row that records an alert.
 func (o Observation) mark(agentID string) *model.AlertMark {
 	return &model.AlertMark{
-		AgentID: agentID, Resource: resourceID(o.Collection, o.Resource), Sequence: o.Sequence, At: o.At,
+		AgentID:  agentID,
+		Resource: resourceID(o.Collection, o.Resource),
+		Sequence: o.Sequence,
+		At:       o.At,
 	}
 }
 
@@ -194,8 +204,8 @@ func AlertRecorded(r state.Reader, agentID string, o Observation) bool {
 	return ok && o.Sequence <= last.Sequence && !o.At.After(last.At)
 }
 
-// RecordAlert writes or deletes a compliance error of the agent's host. Alerts that are older than the last one for the resource,
-// and those of unknown agents, are ignored. Error: Invalid (names that no resource has).
+// RecordAlert writes or deletes a compliance error of the agent's host. Alerts that are older than the last one for the
+// resource, and those of unknown agents, are ignored. Error: Invalid (names that no resource has).
 func RecordAlert(tx *state.Tx, agentID string, o Observation, limits ComplianceLimits) error {
 	a, ok := state.Get[model.Agent](tx, agentID)
 	if !ok {

@@ -9,8 +9,8 @@ import (
 	"github.com/muster-hq/muster/fsm/state"
 )
 
-// Withheld returns why a change without an order may not get one yet, or "": its rollout holds it back, its host is paused, or its
-// organization is suspended.
+// Withheld returns why a change without an order may not get one yet, or "": its rollout holds it back, its host is
+// paused, or its organization is suspended.
 func Withheld(r state.Reader, c *model.Change) string {
 	if lookup.Suspended(r, c.OrgID) {
 		return "the organization is suspended"
@@ -39,8 +39,9 @@ func HeldBack(r state.Reader, c *model.Change) string {
 	return ""
 }
 
-// MaySend reports whether an order should be created for the first open change of an agent's host. A change of a rollout waits for an
-// agent that is offline: an order in the agent's queue could no longer be canceled or paused before it begins.
+// MaySend reports whether an order should be created for the first open change of an agent's host. A change of a
+// rollout waits for an agent that is offline: an order in the agent's queue could no longer be canceled or paused
+// before it begins.
 func MaySend(r state.Reader, a *model.Agent) bool {
 	first := FirstOpen(r, a.HostID)
 	if first == nil || Withheld(r, first) != "" {
@@ -55,7 +56,8 @@ func Offline(r state.Reader, a *model.Agent) bool {
 	return known && !p.Up
 }
 
-// DeleteUnsent deletes an open change that has no order. If it was the host's last in its rollout, the host gets the result and reason.
+// DeleteUnsent deletes an open change that has no order. If it was the host's last in its rollout, the host gets the
+// result and reason.
 func DeleteUnsent(tx *state.Tx, c *model.Change, result model.RolloutState, reason string) error {
 	if result == model.RolloutCanceled {
 		if err := recordWithdrawn(tx, c); err != nil {
@@ -88,7 +90,8 @@ func editRolloutHost(tx *state.Tx, c *model.Change) (*model.RolloutHostRow, bool
 	return row, ok && slices.Contains(row.Changes, c.OrderNum)
 }
 
-// settle stores a host of a rollout. Once its changes are done, it gets the result, unless one of them failed or was canceled.
+// settle stores a host of a rollout. Once its changes are done, it gets the result, unless one of them failed or was
+// canceled.
 func settle(tx *state.Tx, row *model.RolloutHostRow, result model.RolloutState, reason string) error {
 	for _, c := range ChangesOf(tx, row) {
 		switch {
@@ -102,14 +105,16 @@ func settle(tx *state.Tx, row *model.RolloutHostRow, result model.RolloutState, 
 		}
 	}
 	if row.State == model.RolloutPending && !row.Follows {
-		if ro, ok := state.Get[model.RolloutRow](tx, row.Rollout); ok && ro.Action != nil { // the action is still to be carried out
+		// The action is still to be carried out.
+		if ro, ok := state.Get[model.RolloutRow](tx, row.Rollout); ok && ro.Action != nil {
 			return state.Put(tx, row)
 		}
 	}
 	return EndRolloutHost(tx, row, result, reason)
 }
 
-// EndRolloutHost stores the result of a host in a rollout. A host that has done its work keeps running until the rollout's check has passed.
+// EndRolloutHost stores the result of a host in a rollout. A host that has done its work keeps running until the
+// rollout's check has passed.
 func EndRolloutHost(tx *state.Tx, row *model.RolloutHostRow, result model.RolloutState, reason string) error {
 	if row.Turn != nil {
 		result, reason = endOperation(tx, row, result, reason)
@@ -117,14 +122,16 @@ func EndRolloutHost(tx *state.Tx, row *model.RolloutHostRow, result model.Rollou
 			return state.Put(tx, row)
 		}
 	}
-	if result == model.RolloutSucceeded && row.State == model.RolloutRunning && row.Check != model.CheckPassed && row.Check != model.CheckSkipped {
+	if result == model.RolloutSucceeded && row.State == model.RolloutRunning &&
+		row.Check != model.CheckPassed && row.Check != model.CheckSkipped {
 		if ro, ok := state.Get[model.RolloutRow](tx.Untracked(), row.Rollout); ok && ro.Waves.Verifies() {
 			row.Check = model.CheckDue
 			row.SoakEnds = time.Time{}
 			return state.Put(tx, row)
 		}
 	}
-	if result == model.RolloutSucceeded && row.State == model.RolloutFailed { // a late result has replaced the error of an expired order
+	// A late result has replaced the error of an expired order.
+	if result == model.RolloutSucceeded && row.State == model.RolloutFailed {
 		if ro, ok := state.Get[model.RolloutRow](tx.Untracked(), row.Rollout); ok && ro.Waves.Verifies() {
 			result = model.RolloutFailed
 			reason = "it has finished late, so it was not checked: retry it"

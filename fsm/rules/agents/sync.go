@@ -12,8 +12,8 @@ import (
 	"github.com/muster-hq/muster/fsm/state"
 )
 
-// SyncState is the content of a verified sync state: what an agent had done when the epoch began, and the orders that it accepted
-// above the given sequence (design section 5).
+// SyncState is the content of a verified sync state: what an agent had done when the epoch began, and the orders that
+// it accepted above the given sequence (design section 5).
 type SyncState struct {
 	Epoch       uint64 // of the request
 	Above       uint64 // of the request
@@ -41,8 +41,8 @@ type HeldOrder struct {
 	Steps     []StepOutcome // those that have ended
 }
 
-// InSync reports whether an agent may get orders: it enrolled in this epoch, or has reported its sync state. Until then it may
-// have done what the state shows as open.
+// InSync reports whether an agent may get orders: it enrolled in this epoch, or has reported its sync state. Until then
+// it may have done what the state shows as open.
 func InSync(r state.Reader, a *model.Agent, l *model.AgentSync) bool {
 	if l.Epoch != 0 {
 		return l.Epoch == r.Epoch()
@@ -63,11 +63,13 @@ func AgentInSync(r state.Reader, agentID string) bool {
 
 // OutOfSync returns the ids of the agents that have not reported their sync state in this epoch.
 func OutOfSync(r state.Reader) []string {
-	return slices.DeleteFunc(state.Keys[model.Agent](r, model.AllAgents), func(id string) bool { return AgentInSync(r, id) })
+	return slices.DeleteFunc(state.Keys[model.Agent](r, model.AllAgents), func(id string) bool {
+		return AgentInSync(r, id)
+	})
 }
 
-// KnownUpTo returns the sequence up to which the state has the results of all orders to an agent. The agent is asked for the
-// orders above it.
+// KnownUpTo returns the sequence up to which the state has the results of all orders to an agent. The agent is asked
+// for the orders above it.
 func KnownUpTo(r state.Reader, a *model.Agent) uint64 {
 	l, ok := state.Get[model.AgentSync](r, a.ID)
 	if !ok {
@@ -98,10 +100,11 @@ func WaitsFor(r state.Reader, hostID string) string {
 	return since + ": it is disconnected; start it, or forget the instance if the machine is lost"
 }
 
-// RecordSyncState records the sync state of an agent, one change per call; call it again while it returns true. Results of orders
-// are recorded, and orders in progress restored. Orders that the agent never accepted are created again. If its journal does not
-// reach back to the snapshot, open changes are interrupted. In the end the agent is in sync, and its sequence continues above the
-// highest that it knows. A sync state for another request, or of an agent in sync, is ignored.
+// RecordSyncState records the sync state of an agent, one change per call; call it again while it returns true. Results
+// of orders are recorded, and orders in progress restored. Orders that the agent never accepted are created again. If
+// its journal does not reach back to the snapshot, open changes are interrupted. In the end the agent is in sync, and
+// its sequence continues above the highest that it knows. A sync state for another request, or of an agent in sync, is
+// ignored.
 func RecordSyncState(tx *state.Tx, agentID string, s SyncState) (more bool, err error) {
 	a, ok := state.Get[model.Agent](tx, agentID)
 	if !ok {
@@ -133,8 +136,8 @@ func RecordSyncState(tx *state.Tx, agentID string, s SyncState) (more bool, err 
 	return false, state.Put(tx, sync)
 }
 
-// dropRepeated deletes the compliance errors of a host that its agent will report again if they still exist, since they may have
-// ended after the snapshot. Errors that were reported after the request stay.
+// dropRepeated deletes the compliance errors of a host that its agent will report again if they still exist, since they
+// may have ended after the snapshot. Errors that were reported after the request stay.
 func dropRepeated(tx *state.Tx, hostID string, retold uint64) {
 	if retold == 0 {
 		return
@@ -165,10 +168,11 @@ func remembers(r state.Reader, a *model.Agent, l *model.AgentSync, s SyncState) 
 }
 
 // unknownOutcome is the error of a task that the agent may or may not have carried out.
-const unknownOutcome = "interrupted: the cluster was restored, and the agent does not remember whether it did this; check the machine, then retry"
+const unknownOutcome = "interrupted: the cluster was restored, and the agent does not remember whether it did this; " +
+	"check the machine, then retry"
 
-// releaseOrders deletes open orders that the agent does not have, and never will, since it refuses orders of earlier epochs.
-// Their changes are open again, unless the agent may have done and forgotten them.
+// releaseOrders deletes open orders that the agent does not have, and never will, since it refuses orders of earlier
+// epochs. Their changes are open again, unless the agent may have done and forgotten them.
 func releaseOrders(tx *state.Tx, a *model.Agent, s SyncState, whole bool) (did bool, err error) {
 	for _, id := range state.Keys[model.Order](tx, model.OpenOrderOf(a.HostID)) {
 		if slices.ContainsFunc(s.Orders, func(h HeldOrder) bool { return h.ID == id }) {
@@ -217,8 +221,17 @@ func recordHeldOrder(tx *state.Tx, a *model.Agent, l *model.AgentSync, h HeldOrd
 	}
 	c.Order = h.ID
 	return applySteps(tx, &model.Order{
-		ID: h.ID, AgentID: a.ID, HostID: a.HostID, OrgID: a.OrgID, ChangeID: c.ID,
-		Epoch: h.Epoch, Term: h.Term, Sequence: h.Sequence, Issued: h.Issued, Expires: h.Expires, Answered: true,
+		ID:       h.ID,
+		AgentID:  a.ID,
+		HostID:   a.HostID,
+		OrgID:    a.OrgID,
+		ChangeID: c.ID,
+		Epoch:    h.Epoch,
+		Term:     h.Term,
+		Sequence: h.Sequence,
+		Issued:   h.Issued,
+		Expires:  h.Expires,
+		Answered: true,
 	}, c, h, true)
 }
 
@@ -256,17 +269,20 @@ func applySteps(tx *state.Tx, o *model.Order, c *model.Change, h HeldOrder, news
 // maxRestoredTasks bounds the tasks of a restored change.
 const maxRestoredTasks = 100_000
 
-// maxSkippedNumbers bounds the numbers that a restored change may leave unused, since lists and the cleaner visit each of them.
+// maxSkippedNumbers bounds the numbers that a restored change may leave unused, since lists and the cleaner visit each
+// of them.
 const maxSkippedNumbers = 100
 
-// restoredChange creates a change that the snapshot lacks, from its agent's report. It keeps its number unless that is in use or far ahead.
+// restoredChange creates a change that the snapshot lacks, from its agent's report. It keeps its number unless that is
+// in use or far ahead.
 func restoredChange(tx *state.Tx, a *model.Agent, h HeldOrder) (*model.Change, error) {
 	counter, ok := state.Edit[model.ChangeCounter](tx, a.HostID)
 	if !ok {
 		counter = &model.ChangeCounter{HostID: a.HostID}
 	}
 	num := h.ChangeNum
-	if _, taken := state.Find[model.Change](tx, model.ChangeNumbered(a.HostID, num)); taken || num > counter.Next+maxSkippedNumbers {
+	if _, taken := state.Find[model.Change](tx, model.ChangeNumbered(a.HostID, num)); taken ||
+		num > counter.Next+maxSkippedNumbers {
 		num = counter.Next
 	}
 	if num >= counter.Next || num < counter.Oldest {
@@ -275,13 +291,22 @@ func restoredChange(tx *state.Tx, a *model.Agent, h HeldOrder) (*model.Change, e
 		_ = state.Put(tx, counter) // cannot fail
 	}
 	c := &model.Change{
-		ID: h.ChangeID, OrgID: a.OrgID, HostID: a.HostID, OrderNum: num, Created: cmp.Or(h.Issued, tx.Now()), Epoch: tx.Epoch(), Actor: "system",
+		ID:          h.ChangeID,
+		OrgID:       a.OrgID,
+		HostID:      a.HostID,
+		OrderNum:    num,
+		Created:     cmp.Or(h.Issued, tx.Now()),
+		Epoch:       tx.Epoch(),
+		Actor:       "system",
 		Description: "Change from before the restore, as the agent reports it",
 		Secrets:     []model.Owner{lookup.OwnerOfOrganizationID(a.OrgID)}, // which ones its files read was lost
 	}
 	for i := range min(h.Total, maxRestoredTasks) {
 		c.Tasks = append(c.Tasks, model.Task{
-			OrderNum: i, Description: fmt.Sprintf("Step %d", i), Status: model.TaskPending, Fail: "the content of this step was lost in the restore: rebuild the host",
+			OrderNum:    i,
+			Description: fmt.Sprintf("Step %d", i),
+			Status:      model.TaskPending,
+			Fail:        "the content of this step was lost in the restore: rebuild the host",
 		})
 	}
 	if err := doubtApplied(tx, a.HostID); err != nil {
@@ -290,7 +315,8 @@ func restoredChange(tx *state.Tx, a *model.Agent, h HeldOrder) (*model.Change, e
 	return c, CreateChange(tx, c)
 }
 
-// interruptLostChange ends one open change from before the restore that has no order, since the agent may have done and forgotten it.
+// interruptLostChange ends one open change from before the restore that has no order, since the agent may have done and
+// forgotten it.
 func interruptLostChange(tx *state.Tx, a *model.Agent) (did bool, err error) {
 	for _, open := range ByNumber(state.List[model.Change](tx, model.OpenChangesOf(a.HostID))) {
 		if open.Order != "" || open.Epoch == tx.Epoch() {

@@ -44,7 +44,8 @@ func (r *restoredWorld) queue() *model.Change {
 	var c *model.Change
 	r.Do(func(tx *state.Tx) error {
 		var err error
-		c, err = orchestrate.QueueChange(tx, r.hostID, plan.Draft{Tasks: []model.Task{{Description: "x", Status: model.TaskPending}}})
+		c, err = orchestrate.QueueChange(tx, r.hostID,
+			plan.Draft{Tasks: []model.Task{{Description: "x", Status: model.TaskPending}}})
 		return err
 	})
 	return c
@@ -101,9 +102,13 @@ func TestNoOrderBeforeTheSyncState(t *testing.T) {
 		t.Errorf("an order was written; it waits for %q", agents.WaitsFor(r.DB.Local(), r.hostID))
 	}
 	for _, s := range []agents.SyncState{
-		{Epoch: 1, Journal: "J", Complete: true}, {Epoch: 3, Journal: "J", Complete: true}, {Epoch: 2, Above: 1, Journal: "J", Complete: true},
+		{Epoch: 1, Journal: "J", Complete: true}, {Epoch: 3, Journal: "J", Complete: true},
+		{Epoch: 2, Above: 1, Journal: "J", Complete: true},
 	} {
-		r.Do(func(tx *state.Tx) error { _, err := agents.RecordSyncState(tx, "a1", s); return err })
+		r.Do(func(tx *state.Tx) error {
+			_, err := agents.RecordSyncState(tx, "a1", s)
+			return err
+		})
 		if agents.AgentInSync(r.DB.Local(), "a1") {
 			t.Errorf("in step by %+v", s)
 		}
@@ -164,7 +169,8 @@ func TestSyncStateWithoutOldOrdersInterruptsThem(t *testing.T) {
 	}
 }
 
-// The agent reports orders for an open change, a deleted one, one on another host and an unknown one, and two unfinished orders.
+// The agent reports orders for an open change, a deleted one, one on another host and an unknown one, and two
+// unfinished orders.
 func TestSyncStateOfManyOrders(t *testing.T) {
 	t.Parallel()
 	var open, gone, slow *model.Change
@@ -181,14 +187,20 @@ func TestSyncStateOfManyOrders(t *testing.T) {
 	other := r.Host("h2")
 	var foreign *model.Change
 	r.Do(func(tx *state.Tx) error {
-		if err := state.Put(tx, &model.Change{ID: "FOREIGN", HostID: other, OrderNum: 99, Tasks: []model.Task{{Status: model.TaskPending}}}); err != nil {
+		if err := state.Put(tx, &model.Change{
+			ID:       "FOREIGN",
+			HostID:   other,
+			OrderNum: 99,
+			Tasks:    []model.Task{{Status: model.TaskPending}},
+		}); err != nil {
 			return err
 		}
 		foreign, _ = state.Get[model.Change](tx, "FOREIGN")
 		return nil
 	})
 	bad := held("o6", "../x", 6, true, true)
-	r.reportSync(7, held("o1", gone.ID, 1, true, true), held("o2", open.ID, 2, true, false), held("o3", foreign.ID, 3, true, true),
+	r.reportSync(7, held("o1", gone.ID, 1, true, true), held("o2", open.ID, 2, true, false),
+		held("o3", foreign.ID, 3, true, true),
 		held("o4", "LATER", 4, true, true), held("o5", slow.ID, 5, false, false), bad, held("o7", "LATEST", 7, false, false))
 	if r.change(gone.ID) != nil || r.change("../x") != nil || r.change("FOREIGN").Done {
 		t.Error("what was deleted, is not to be, or is another's was recorded")
@@ -207,8 +219,10 @@ func TestSyncStateOfManyOrders(t *testing.T) {
 			return agents.RecordResult(tx, "a1", id, []agents.StepOutcome{{OK: true}})
 		})
 	}
-	if !r.change(slow.ID).Done || !r.change("LATEST").Done || document.HostState(r.DB.Local(), r.hostID) != model.HostReady {
-		t.Errorf("at the end: %+v, %+v, %s", r.change(slow.ID), r.change("LATEST"), document.HostState(r.DB.Local(), r.hostID))
+	if !r.change(slow.ID).Done || !r.change("LATEST").Done ||
+		document.HostState(r.DB.Local(), r.hostID) != model.HostReady {
+		t.Errorf("at the end: %+v, %+v, %s",
+			r.change(slow.ID), r.change("LATEST"), document.HostState(r.DB.Local(), r.hostID))
 	}
 }
 
@@ -217,7 +231,12 @@ func TestLanesOfAnOlderVersion(t *testing.T) {
 	t.Parallel()
 	w := rulestest.New(t)
 	at := time.UnixMilli(int64(5))
-	for enrolled, want := range map[time.Time]bool{at: true, at.Add(-4 * time.Millisecond): true, at.Add(-6 * time.Millisecond): false, {}: false} {
+	for enrolled, want := range map[time.Time]bool{
+		at:                            true,
+		at.Add(-4 * time.Millisecond): true,
+		at.Add(-6 * time.Millisecond): false,
+		{}:                            false,
+	} {
 		a := &model.Agent{Enrolled: enrolled}
 		if got := agents.InSync(w.DB.Local(), a, &model.AgentSync{}); got != want { // the epoch is 1
 			t.Errorf("enrolled at %d ms: %v", enrolled.UnixMilli(), got)

@@ -63,8 +63,8 @@ func putHashes(tx *state.Tx, old *model.UnlistedDrift, hashes []byte) error {
 	return state.Put(tx, &model.UnlistedDrift{HostID: old.HostID, Part: old.Part, Hashes: hashes})
 }
 
-// Dismiss deletes compliance errors. That does not repair the machine, so the host is not in sync until the resources are applied,
-// released, or reported again.
+// Dismiss deletes compliance errors. That does not repair the machine, so the host is not in sync until the resources
+// are applied, released, or reported again.
 func Dismiss(tx *state.Tx, errs ...*model.ComplianceRow) error {
 	for _, c := range errs {
 		state.Delete[model.ComplianceRow](tx, c.Key())
@@ -75,7 +75,8 @@ func Dismiss(tx *state.Tx, errs ...*model.ComplianceRow) error {
 	return nil
 }
 
-// endRepairedDrift ends the unlisted drift of the resources that a change has applied, and of those that the machine no longer has.
+// endRepairedDrift ends the unlisted drift of the resources that a change has applied, and of those that the machine no
+// longer has.
 func endRepairedDrift(tx *state.Tx, a *model.AppliedRow, c *model.Change) error {
 	parts := state.List[model.UnlistedDrift](tx, model.UnlistedDriftOf(a.HostID))
 	if len(parts) == 0 {

@@ -9,7 +9,8 @@ import (
 	"github.com/muster-hq/muster/fsm/state"
 )
 
-// HostWaits returns why a host can get no changes at present, in words for its users, or "" if its agent is connected and takes orders.
+// HostWaits returns why a host can get no changes at present, in words for its users, or "" if its agent is connected
+// and takes orders.
 func HostWaits(r state.Reader, hostID string) string {
 	a, ok := state.Find[model.Agent](r, model.AgentOfHost(hostID))
 	if !ok {
@@ -32,13 +33,15 @@ func HostWaits(r state.Reader, hostID string) string {
 	if ok && !p.Since.IsZero() {
 		text += " since " + showTime(p.Since)
 	}
-	if i, ok := state.Get[model.InstanceRow](r, hostID); ok && (i.State == model.InstanceStopped || i.State == model.InstancePaused) {
+	if i, ok := state.Get[model.InstanceRow](r, hostID); ok &&
+		(i.State == model.InstanceStopped || i.State == model.InstancePaused) {
 		return text + fmt.Sprintf(", as its machine is %s", i.State)
 	}
 	return text
 }
 
-// ChangeWaits returns why an open change is not done yet; "" if it is done. first is the open change of its host with the lowest number.
+// ChangeWaits returns why an open change is not done yet; "" if it is done. first is the open change of its host with
+// the lowest number.
 func ChangeWaits(r state.Reader, first, c *model.Change) string {
 	if c.Done {
 		return ""
@@ -57,7 +60,8 @@ func ChangeWaits(r state.Reader, first, c *model.Change) string {
 	trial := ""
 	if sent && !c.Canceled {
 		if timeout := lookup.RiskyTimeout(r, c); timeout > 0 {
-			trial = fmt.Sprintf("; it is risky: the agent undoes it unless the machine works within %d s after its last task", timeout)
+			trial = fmt.Sprintf("; it is risky: the agent undoes it unless the machine works within %d s after its last task",
+				timeout)
 		}
 	}
 	if why := HostWaits(r, c.HostID); why != "" {

@@ -35,7 +35,10 @@ func TestChangeSaysHowFarItsAgentIs(t *testing.T) {
 	waits(w, first, "sent to the agent at "+o.Issued.UTC().Format(time.DateTime)+" UTC, no response yet")
 	w.Reply("a1", "o1", agents.StepOutcome{Step: 0, OK: true})
 	waits(w, first, "agent at work since "+o.Issued.UTC().Format(time.DateTime))
-	w.Do(func(tx *state.Tx) error { _, err := orchestrate.CancelChange(tx, w.Org, h, first.OrderNum); return err })
+	w.Do(func(tx *state.Tx) error {
+		_, err := orchestrate.CancelChange(tx, w.Org, h, first.OrderNum)
+		return err
+	})
 	waits(w, first, "canceled: the agent ends its current task first")
 	w.Connected("a1", false)
 	waits(w, first, "canceled, but the agent does not know yet; agent offline since ")
@@ -51,7 +54,8 @@ func TestTasksSayWhatTheyWaitFor(t *testing.T) {
 	w.Order(h, "o1")
 	w.Reply("a1", "o1", agents.StepOutcome{Step: 0, OK: true})
 	got, err := orchestrate.GetChange(w.DB.Local(), w.Org, h, c.OrderNum, plan.SeeAll)
-	if err != nil || got.Tasks[0].Waiting != "" || !strings.HasPrefix(got.Tasks[1].Waiting, "agent at work") || got.Tasks[2].Waiting != "behind task 1" {
+	if err != nil || got.Tasks[0].Waiting != "" || !strings.HasPrefix(got.Tasks[1].Waiting, "agent at work") ||
+		got.Tasks[2].Waiting != "behind task 1" {
 		t.Errorf("tasks %+v %v", got.Tasks, err)
 	}
 }
@@ -64,7 +68,8 @@ func TestChangeSaysThatItsAgentIsOffline(t *testing.T) {
 	w.Connected("a1", false)
 	p, _ := state.Get[model.Presence](w.DB.Local(), "a1")
 	waits(w, c, "agent offline since "+p.Since.UTC().Format(time.DateTime))
-	if doc := w.HostDoc(h); doc.State != model.HostUpdating || !strings.HasPrefix(doc.Reason, "change 0: agent offline since ") {
+	if doc := w.HostDoc(h); doc.State != model.HostUpdating ||
+		!strings.HasPrefix(doc.Reason, "change 0: agent offline since ") {
 		t.Errorf("the host is %s: %s", doc.State, doc.Reason)
 	}
 	w.Do(func(tx *state.Tx) error {
@@ -87,7 +92,16 @@ func TestChangeSaysThatNoBrokerWorks(t *testing.T) {
 		model.BrokerSilent:      "message broker silent since 2030-01-02 03:04:05 UTC",
 		model.BrokerUnreachable: "message broker unreachable since 2030-01-02 03:04:05 UTC",
 	} {
-		row := model.BusRow{Down: true, Problems: []model.BrokerProblem{{Name: "b", Broker: "the broker secret.example:5672", Fault: fault, Detail: "at secret.example", Since: since}}}
+		row := model.BusRow{
+			Down: true,
+			Problems: []model.BrokerProblem{{
+				Name:   "b",
+				Broker: "the broker secret.example:5672",
+				Fault:  fault,
+				Detail: "at secret.example",
+				Since:  since,
+			}},
+		}
 		w.Do(func(tx *state.Tx) error { return state.Put(tx, &row) })
 		waits(w, c, want)
 		if got := agents.HostWaits(w.DB.Local(), h); strings.Contains(got, "secret") {
@@ -95,7 +109,8 @@ func TestChangeSaysThatNoBrokerWorks(t *testing.T) {
 		}
 	}
 	w.Do(func(tx *state.Tx) error { // another broker works
-		return state.Put(tx, &model.BusRow{Problems: []model.BrokerProblem{{Name: "b", Fault: model.BrokerSilent, Since: since}}})
+		return state.Put(tx,
+			&model.BusRow{Problems: []model.BrokerProblem{{Name: "b", Fault: model.BrokerSilent, Since: since}}})
 	})
 	waits(w, c, "agent offline")
 }

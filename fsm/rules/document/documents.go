@@ -45,8 +45,14 @@ func DistributionContext(r state.Reader, c *model.DistributionContextRow, show l
 // ApplicationContext is the document of an application on a host.
 func ApplicationContext(r state.Reader, c *model.ContextRow, show lookup.Show) model.ApplicationContext {
 	doc := model.ApplicationContext{
-		UUID: c.ID, Version: c.Version, Application: lookup.ApplicationName(r, c.AppID), Enabled: c.Enabled, ByRole: c.ByRole,
-		Services: slices.Clone(c.Services), Settings: lookup.Settings(r, lookup.OwnerOf(c), show), Organization: lookup.OrganizationName(r, c.OrgID),
+		UUID:         c.ID,
+		Version:      c.Version,
+		Application:  lookup.ApplicationName(r, c.AppID),
+		Enabled:      c.Enabled,
+		ByRole:       c.ByRole,
+		Services:     slices.Clone(c.Services),
+		Settings:     lookup.Settings(r, lookup.OwnerOf(c), show),
+		Organization: lookup.OrganizationName(r, c.OrgID),
 	}
 	if doc.Services == nil {
 		doc.Services = []model.ServiceSwitch{}
@@ -63,8 +69,16 @@ func ApplicationContext(r state.Reader, c *model.ContextRow, show lookup.Show) m
 // Host is the document of a host. Its state is derived from its machine, changes and drift.
 func Host(r state.Reader, h *model.HostRow, show lookup.Show) model.Host {
 	doc := model.Host{
-		UUID: h.ID, Version: h.Version, Name: h.Name, Description: h.Description, Organization: lookup.OrganizationName(r, h.OrgID),
-		Labels: h.Labels, Pause: h.Pause, DriftRule: h.DriftRule, Applications: []string{}, Settings: lookup.Settings(r, lookup.OwnerOf(h), show),
+		UUID:         h.ID,
+		Version:      h.Version,
+		Name:         h.Name,
+		Description:  h.Description,
+		Organization: lookup.OrganizationName(r, h.OrgID),
+		Labels:       h.Labels,
+		Pause:        h.Pause,
+		DriftRule:    h.DriftRule,
+		Applications: []string{},
+		Settings:     lookup.Settings(r, lookup.OwnerOf(h), show),
 	}
 	setState(r, &doc, h.ID)
 	for _, role := range lookup.Roles(r, lookup.Membership(r, h.ID).Roles) {
@@ -88,8 +102,16 @@ func Host(r state.Reader, h *model.HostRow, show lookup.Show) model.Host {
 // Environment is the document of an environment.
 func Environment(r state.Reader, e *model.EnvironmentRow, show lookup.Show) model.Environment {
 	doc := model.Environment{
-		UUID: e.ID, Version: e.Version, Name: e.Name, Description: e.Description, Organization: lookup.OrganizationName(r, e.OrgID),
-		Hosts: []string{}, Waves: e.Waves, Gates: e.Gates, DriftRule: e.DriftRule, Settings: lookup.Settings(r, lookup.OwnerOf(e), show),
+		UUID:         e.ID,
+		Version:      e.Version,
+		Name:         e.Name,
+		Description:  e.Description,
+		Organization: lookup.OrganizationName(r, e.OrgID),
+		Hosts:        []string{},
+		Waves:        e.Waves,
+		Gates:        e.Gates,
+		DriftRule:    e.DriftRule,
+		Settings:     lookup.Settings(r, lookup.OwnerOf(e), show),
 	}
 	for _, h := range lookup.Hosts(r, e.OrgID, e.ID) {
 		doc.Hosts = append(doc.Hosts, h.Name)
@@ -101,9 +123,16 @@ func Environment(r state.Reader, e *model.EnvironmentRow, show lookup.Show) mode
 // without the right.
 func Organization(r state.Reader, o *model.OrganizationRow, show lookup.Show) model.Organization {
 	doc := model.Organization{
-		UUID: o.ID, Version: o.Version, Name: o.Name, Description: o.Description,
+		UUID:         o.ID,
+		Version:      o.Version,
+		Name:         o.Name,
+		Description:  o.Description,
 		Access:       &model.Access{AccessKey: o.AccessKey, SecretKey: o.SecretKey},
-		Environments: []string{}, Waves: o.Waves, DriftRule: o.DriftRule, Groups: model.GroupNames(), Settings: lookup.Settings(r, lookup.OwnerOf(o), show),
+		Environments: []string{},
+		Waves:        o.Waves,
+		DriftRule:    o.DriftRule,
+		Groups:       model.GroupNames(),
+		Settings:     lookup.Settings(r, lookup.OwnerOf(o), show),
 	}
 	for _, e := range lookup.All[model.EnvironmentRow](r, o.ID) {
 		doc.Environments = append(doc.Environments, e.Name)
@@ -126,8 +155,13 @@ func Distribution(r state.Reader, d *model.DistributionRow, show lookup.Show) mo
 // Hostgroup is the document of a host group. Of its hosts, those that may answers false to are left out; nil is all.
 func Hostgroup(r state.Reader, g *model.HostgroupRow, show lookup.Show, may func(*model.HostRow) bool) model.Hostgroup {
 	doc := model.Hostgroup{
-		UUID: g.ID, Version: g.Version, Name: g.Name, Description: g.Description, Organization: lookup.OrganizationName(r, g.OrgID),
-		Hosts: []model.GroupedHost{}, Settings: lookup.Settings(r, lookup.OwnerOf(g), show),
+		UUID:         g.ID,
+		Version:      g.Version,
+		Name:         g.Name,
+		Description:  g.Description,
+		Organization: lookup.OrganizationName(r, g.OrgID),
+		Hosts:        []model.GroupedHost{},
+		Settings:     lookup.Settings(r, lookup.OwnerOf(g), show),
 	}
 	for i, id := range g.Hosts {
 		h, ok := state.Get[model.HostRow](r, id)
@@ -135,7 +169,13 @@ func Hostgroup(r state.Reader, g *model.HostgroupRow, show lookup.Show, may func
 			continue
 		}
 		org, env, host := placeOf(r, id)
-		doc.Hosts = append(doc.Hosts, model.GroupedHost{Position: i, Organization: org, Environment: env, Host: host, CanonicalName: env + "/" + host})
+		doc.Hosts = append(doc.Hosts, model.GroupedHost{
+			Position:      i,
+			Organization:  org,
+			Environment:   env,
+			Host:          host,
+			CanonicalName: env + "/" + host,
+		})
 	}
 	return doc
 }
@@ -151,7 +191,9 @@ func OrchestrationsOfHost(r state.Reader, orgID, hostID string) []*model.Orchest
 	var out []*model.OrchestrationRow
 	for _, g := range lookup.HostgroupsOf(r, hostID) {
 		for _, o := range state.List[model.OrchestrationRow](r, model.Naming(g.ID)) {
-			if o.OrgID == orgID && !slices.ContainsFunc(out, func(have *model.OrchestrationRow) bool { return have.ID == o.ID }) {
+			if o.OrgID == orgID && !slices.ContainsFunc(out, func(have *model.OrchestrationRow) bool {
+				return have.ID == o.ID
+			}) {
 				out = append(out, o)
 			}
 		}
@@ -160,10 +202,19 @@ func OrchestrationsOfHost(r state.Reader, orgID, hostID string) []*model.Orchest
 }
 
 // Orchestration is the document of an orchestration, with its host groups in full: show and may as of HostgroupDoc.
-func Orchestration(r state.Reader, o *model.OrchestrationRow, show lookup.Show, may func(*model.HostRow) bool) model.Orchestration {
+func Orchestration(
+	r state.Reader, o *model.OrchestrationRow, show lookup.Show, may func(*model.HostRow) bool,
+) model.Orchestration {
 	doc := model.Orchestration{
-		UUID: o.ID, Version: o.Version, Name: o.Name, Description: o.Description, Organization: lookup.OrganizationName(r, o.OrgID),
-		Operations: []model.Operation{}, Hostgroups: []model.OrderedHostgroup{}, Query: o.Query, Waves: o.Waves,
+		UUID:         o.ID,
+		Version:      o.Version,
+		Name:         o.Name,
+		Description:  o.Description,
+		Organization: lookup.OrganizationName(r, o.OrgID),
+		Operations:   []model.Operation{},
+		Hostgroups:   []model.OrderedHostgroup{},
+		Query:        o.Query,
+		Waves:        o.Waves,
 	}
 	for i, op := range o.Operations {
 		doc.Operations = append(doc.Operations, op.Document(i, lookup.ApplicationName(r, op.AppID)))
@@ -218,8 +269,15 @@ func driverWords(class string) (name, description string) {
 // Role is the document of a role.
 func Role(r state.Reader, role *model.RoleRow, show lookup.Show) model.Role {
 	doc := model.Role{
-		UUID: role.ID, Version: role.Version, Name: role.Name, Description: role.Description, Organization: lookup.OrganizationName(r, role.OrgID),
-		Query: role.Query, Labels: role.Labels, Applications: []string{}, Settings: lookup.Settings(r, lookup.OwnerOf(role), show),
+		UUID:         role.ID,
+		Version:      role.Version,
+		Name:         role.Name,
+		Description:  role.Description,
+		Organization: lookup.OrganizationName(r, role.OrgID),
+		Query:        role.Query,
+		Labels:       role.Labels,
+		Applications: []string{},
+		Settings:     lookup.Settings(r, lookup.OwnerOf(role), show),
 	}
 	for _, id := range role.AppIDs {
 		doc.Applications = append(doc.Applications, lookup.ApplicationName(r, id))

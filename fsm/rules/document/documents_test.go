@@ -25,7 +25,8 @@ func TestInstanceDocument(t *testing.T) {
 		return state.Put(tx, &model.Presence{AgentID: "a", Up: true})
 	})
 	i, err := document.Instance(w.DB.Local(), w.Org, h)
-	if err != nil || i.State != model.InstanceRunning || i.SynapseState != model.SynapseUp || i.Hostname != "h1" || i.Environment != "Default" {
+	if err != nil || i.State != model.InstanceRunning || i.SynapseState != model.SynapseUp ||
+		i.Hostname != "h1" || i.Environment != "Default" {
 		t.Errorf("got %+v %v", i, err)
 	}
 	if !slices.Equal(i.Properties, []model.Property{{Key: "hostname", Value: "h1"}}) {
@@ -51,7 +52,10 @@ func TestStoredApplicationComesBackAsGiven(t *testing.T) {
 	if err != nil {
 		t.Fatal(err)
 	}
-	for _, want := range []string{`"custom":1`, `"note":null`, `"extra":[]`, `"price":"0.00"`, `"organization":"Demo"`, `"version":1`, `"uuid":"` + a.ID} {
+	for _, want := range []string{
+		`"custom":1`, `"note":null`, `"extra":[]`, `"price":"0.00"`,
+		`"organization":"Demo"`, `"version":1`, `"uuid":"` + a.ID,
+	} {
 		if !strings.Contains(string(text), want) {
 			t.Errorf("%s is missing in %s", want, text)
 		}
@@ -79,7 +83,8 @@ func TestContextDocuments(t *testing.T) {
 	w.Refused(model.Invalid, "twice", install(`{"application":"web","services":[{"name":"httpd"},{"name":"httpd"}]}`))
 	w.Refused(model.Invalid, "enabled must be", install(`{"application":"web","enabled":[]}`))
 	w.Refused(model.Invalid, "twice", install(`{"application":"web","settings":[{"key":"a"},{"key":"a"}]}`))
-	w.Do(install(`{"application":"web","enabled":"true","services":[{"name":"httpd","enabled":false}],"settings":[{"key":"port","value":1}]}`))
+	w.Do(install(
+		`{"application":"web","enabled":"true","services":[{"name":"httpd","enabled":false}],"settings":[{"key":"port","value":1}]}`))
 	w.Refused(model.Conflict, "installed on host", install(`{"application":"web"}`))
 	view := w.DB.Local()
 	c, _, err := lookup.ContextByName(view, w.Org, h, "web")
@@ -90,7 +95,10 @@ func TestContextDocuments(t *testing.T) {
 	if err != nil {
 		t.Fatal(err)
 	}
-	for _, want := range []string{`"enabled":"true"`, `"services":[{"name":"httpd","enabled":false}]`, `"host":"h1"`, `"environment":"Default"`, `"organization":"Demo"`, `"key":"port"`} {
+	for _, want := range []string{
+		`"enabled":"true"`, `"services":[{"name":"httpd","enabled":false}]`, `"host":"h1"`,
+		`"environment":"Default"`, `"organization":"Demo"`, `"key":"port"`,
+	} {
 		if !strings.Contains(string(text), want) {
 			t.Errorf("%s is missing in %s", want, text)
 		}
@@ -118,8 +126,12 @@ func TestPlatformDocument(t *testing.T) {
 		t.Fatal(err)
 	}
 	got := text(document.Platform(w.DB.Local(), p, lookup.Show{}))
-	for _, part := range []string{`"uuid":"` + id + `"`, `"version":1`, `"organization":"Demo"`, `"custom":{"a":1}`, `"className":"x.y.EuroDriver","name":"EuroDriver"`,
-		`"key":"only","value":"p-only"`, `"delimiter":{"end":"##","start":"##"}`, `"delimiter":{"end":"}","start":"${"}`, `"description":""`} {
+	for _, part := range []string{
+		`"uuid":"` + id + `"`, `"version":1`, `"organization":"Demo"`, `"custom":{"a":1}`,
+		`"className":"x.y.EuroDriver","name":"EuroDriver"`,
+		`"key":"only","value":"p-only"`, `"delimiter":{"end":"##","start":"##"}`,
+		`"delimiter":{"end":"}","start":"${"}`, `"description":""`,
+	} {
 		if !strings.Contains(got, part) {
 			t.Errorf("no %s in %s", part, got)
 		}
@@ -129,14 +141,18 @@ func TestPlatformDocument(t *testing.T) {
 		t.Fatal(err)
 	}
 	got = text(document.Distribution(w.DB.Local(), d, lookup.Show{}))
-	for _, part := range []string{`"uuid":"` + distID + `"`, `"locked":false`, `"url":"http://x"`, `"canPull":false`, `"key":"mirror"`} {
+	for _, part := range []string{
+		`"uuid":"` + distID + `"`, `"locked":false`, `"url":"http://x"`, `"canPull":false`, `"key":"mirror"`,
+	} {
 		if !strings.Contains(got, part) {
 			t.Errorf("no %s in %s", part, got)
 		}
 	}
 	w.Do(func(tx *state.Tx) error {
-		p, err := orchestrate.UpdatePlatform(tx, w.Org, id, []byte(`{"description":"d","driver":{"className":"z"},"settings":[],"files":[],"parameters":[],"uuid":"U","version":40}`))
-		if err == nil && (p.Version != 2 || p.ID != id || len(p.Document.Files) != 2 || len(p.Document.Parameters) != 3 || p.Document.Driver.ClassName != "z") {
+		p, err := orchestrate.UpdatePlatform(tx, w.Org, id,
+			[]byte(`{"description":"d","driver":{"className":"z"},"settings":[],"files":[],"parameters":[],"uuid":"U","version":40}`))
+		if err == nil && (p.Version != 2 || p.ID != id || len(p.Document.Files) != 2 ||
+			len(p.Document.Parameters) != 3 || p.Document.Driver.ClassName != "z") {
 			t.Errorf("updated %+v", p)
 		}
 		return err
@@ -154,7 +170,11 @@ func TestSecretDefaultsAreMaskedOrNotedAsShown(t *testing.T) {
 	for _, c := range []struct {
 		show lookup.Show
 		want string
-	}{{lookup.Show{Obfuscate: true}, lookup.Mask}, {lookup.Show{NoSecret: true}, lookup.Mask}, {lookup.Show{}, `"s3cret-default"`}} {
+	}{
+		{lookup.Show{Obfuscate: true}, lookup.Mask},
+		{lookup.Show{NoSecret: true}, lookup.Mask},
+		{lookup.Show{}, `"s3cret-default"`},
+	} {
 		c.show.Clear = new(bool)
 		one, err := document.Parameter(s.DB.Local(), s.Org, s.AppID, "Key", c.show)
 		s.Must(err)
@@ -179,13 +199,18 @@ func TestHostgroupOmitsHiddenAndDeletingHosts(t *testing.T) {
 		if _, err := orchestrate.CreateHost(tx, w.Org, old, model.Host{Name: "deleting"}); err != nil {
 			return err
 		}
-		group, err = orchestrate.CreateHostgroup(tx, w.Org, model.Hostgroup{Name: "g", Hosts: []model.GroupedHost{
-			{Position: 0, Environment: "Default", Host: "hidden"}, {Position: 1, Environment: "Old", Host: "deleting"}, {Position: 2, Environment: "Default", Host: "shown"},
-		}}, nil)
+		group, err = orchestrate.CreateHostgroup(tx, w.Org, model.Hostgroup{
+			Name: "g",
+			Hosts: []model.GroupedHost{
+				{Position: 0, Environment: "Default", Host: "hidden"}, {Position: 1, Environment: "Old", Host: "deleting"},
+				{Position: 2, Environment: "Default", Host: "shown"},
+			},
+		}, nil)
 		return err
 	})
 	w.Do(func(tx *state.Tx) error { return orchestrate.MarkEnvironmentDeleted(tx, w.Org, old) })
-	got := document.Hostgroup(w.DB.Local(), group, lookup.Show{}, func(h *model.HostRow) bool { return h.ID != hidden }).Hosts
+	got := document.Hostgroup(w.DB.Local(), group, lookup.Show{},
+		func(h *model.HostRow) bool { return h.ID != hidden }).Hosts
 	if len(got) != 1 || got[0].CanonicalName != "Default/shown" || got[0].Position != 2 {
 		t.Errorf("the hosts are %+v", got)
 	}

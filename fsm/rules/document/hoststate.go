@@ -20,11 +20,15 @@ func HostState(r state.Reader, hostID string) model.HostState {
 	return doc.State
 }
 
-// setState sets the state of a host (contract section 4.1), whether it is in sync, the reason for both, and the changes that failed.
+// setState sets the state of a host (contract section 4.1), whether it is in sync, the reason for both, and the changes
+// that failed.
 func setState(r state.Reader, doc *model.Host, hostID string) {
 	if idle := SetOwnState(r, doc, hostID); idle {
 		instance, _ := state.Get[model.InstanceRow](r, hostID)
-		Awaited{Changes: len(UpcomingChanges(r, instance.OrgID, hostID)) > 0, Comparison: awaitsComparison(r, instance)}.AddTo(doc)
+		Awaited{
+			Changes:    len(UpcomingChanges(r, instance.OrgID, hostID)) > 0,
+			Comparison: awaitsComparison(r, instance),
+		}.AddTo(doc)
 	}
 }
 
@@ -40,7 +44,8 @@ func (a Awaited) AddTo(doc *model.Host) {
 		doc.Reason = upcomingWaits
 		doc.Failed = nil
 	case a.Comparison && !drifted:
-		doc.Reason = strings.TrimPrefix(doc.Reason+"; its description changed, and is being compared with what was applied", "; ")
+		doc.Reason = strings.TrimPrefix(doc.Reason+"; its description changed, and is being compared with what was applied",
+			"; ")
 	default:
 		return
 	}
@@ -49,7 +54,8 @@ func (a Awaited) AddTo(doc *model.Host) {
 	}
 }
 
-// SetOwnState sets the state of a host without what it awaits. The host is idle if it has a working machine with an agent, and no open change.
+// SetOwnState sets the state of a host without what it awaits. The host is idle if it has a working machine with an
+// agent, and no open change.
 func SetOwnState(r state.Reader, doc *model.Host, hostID string) (idle bool) {
 	instance, ok := state.Get[model.InstanceRow](r, hostID)
 	if !ok {
@@ -149,7 +155,8 @@ func agentlessReason(r state.Reader, i *model.InstanceRow) string {
 func roleReasons(r state.Reader, hostID string) (reasons []string) {
 	m := lookup.Membership(r, hostID)
 	for _, role := range lookup.Roles(r, m.Kept) {
-		reasons = append(reasons, fmt.Sprintf("not applied: its facts no longer match the role %q, whose applications stay until you uninstall them", role.Name))
+		reasons = append(reasons, fmt.Sprintf(
+			"not applied: its facts no longer match the role %q, whose applications stay until you uninstall them", role.Name))
 	}
 	if m.Problem != "" {
 		reasons = append(reasons, "not applied: "+m.Problem)
@@ -169,8 +176,8 @@ func failureReason(r state.Reader, c *model.Change) string {
 // upcomingWaits is why a host waits for the changes of a write that concerns many hosts.
 const upcomingWaits = "its changes are being planned, one host after the other"
 
-// failedChanges returns the numbers of the changes with failures that nothing has resolved yet, in ascending order. actions reports whether
-// the machine lacks an action of one, such as a restart.
+// failedChanges returns the numbers of the changes with failures that nothing has resolved yet, in ascending order.
+// actions reports whether the machine lacks an action of one, such as a restart.
 func failedChanges(r state.Reader, i *model.InstanceRow) (nums []int, actions bool) {
 	for _, f := range plan.Failures(r, i) {
 		nums = append(nums, f.Num)

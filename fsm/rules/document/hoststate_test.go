@@ -20,7 +20,11 @@ func TestDriftOfflineAndUncheckedAreToldApart(t *testing.T) {
 	w.Online(false)
 	w.Expect("READY UNKNOWN")
 	w.Online(true)
-	alert := agents.Observation{Origin: model.Origin{Application: "site", Type: "files", Name: "a"}, Collection: "files", Resource: "/etc/a"}
+	alert := agents.Observation{
+		Origin:     model.Origin{Application: "site", Type: "files", Name: "a"},
+		Collection: "files",
+		Resource:   "/etc/a",
+	}
 	report := func(expected, observed string) {
 		alert.Sequence++
 		alert.Expected = rulestest.Value(expected)
@@ -64,7 +68,10 @@ func TestHostStates(t *testing.T) {
 		}
 	}
 	expect(model.HostDefined)
-	w.Do(func(tx *state.Tx) error { _, err := orchestrate.AdoptHost(tx, w.Org, w.Env, "h1"); return err })
+	w.Do(func(tx *state.Tx) error {
+		_, err := orchestrate.AdoptHost(tx, w.Org, w.Env, "h1")
+		return err
+	})
 	expect(model.HostUpdating)
 	w.Finish(h)
 	expect(model.HostReady)
@@ -88,7 +95,9 @@ func TestHostStates(t *testing.T) {
 	expect(model.HostError)
 	w.Do(func(tx *state.Tx) error { return agents.ClearCompliance(tx, h, origin) })
 	expect(model.HostReady)
-	w.Refused(model.Conflict, "delete or forget it first", func(tx *state.Tx) error { return orchestrate.DeleteHost(tx, w.Org, h) })
+	w.Refused(model.Conflict, "delete or forget it first", func(tx *state.Tx) error {
+		return orchestrate.DeleteHost(tx, w.Org, h)
+	})
 	w.Do(func(tx *state.Tx) error { return orchestrate.LockInstance(tx, w.Org, h, true) })
 	w.Refused(model.Conflict, "locked", func(tx *state.Tx) error { return orchestrate.DeleteInstance(tx, w.Org, h) })
 	w.Do(func(tx *state.Tx) error { return orchestrate.LockInstance(tx, w.Org, h, false) })
@@ -122,7 +131,8 @@ func TestHostSaysWhatFailed(t *testing.T) {
 	c := w.Draft(h, 2)
 	w.Finish(h, 1)
 	doc := w.HostDoc(h)
-	if doc.State != model.HostError || len(doc.Failed) != 1 || doc.Failed[0] != c.OrderNum || !strings.HasPrefix(doc.Reason, "change 0 failed (") {
+	if doc.State != model.HostError || len(doc.Failed) != 1 || doc.Failed[0] != c.OrderNum ||
+		!strings.HasPrefix(doc.Reason, "change 0 failed (") {
 		t.Errorf("the host is %s: %s, failed changes %v", doc.State, doc.Reason, doc.Failed)
 	}
 	w.Connected("a1", false)
@@ -150,7 +160,9 @@ func TestReasonCountsDriftByKind(t *testing.T) {
 	s.Report("h00", "web", "services/nginx", "", model.Correction{})
 	expect("ERROR DRIFTED: 2 resources have drifted; the agent gave up correcting 1")
 	s.Report("h00", "web", "packages/nginx", "", model.Correction{})
-	s.Expect(s.Act(model.Waves{}, `"action": "waive", "resource": "applications/web/files/site.conf", "for": "1h", "reason": "r"`), "succeeded", model.RolloutCounts{Succeeded: 1})
+	s.Expect(s.Act(model.Waves{},
+		`"action": "waive", "resource": "applications/web/files/site.conf", "for": "1h", "reason": "r"`),
+		"succeeded", model.RolloutCounts{Succeeded: 1})
 	expect("READY IN_SYNC: a resource is waived")
 }
 

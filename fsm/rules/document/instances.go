@@ -64,7 +64,11 @@ func PendingRollouts(r state.Reader, orgID string) ([]model.PendingRollout, erro
 
 // DescribeDeferred returns a deferred plan as the API shows it among the changes to come.
 func DescribeDeferred(r state.Reader, p *model.DeferredPlan) model.UpcomingChange {
-	out := model.UpcomingChange{Description: "Run handlers: " + strings.Join(p.Keys, ", ") + " changed", Created: model.FormatTime(p.Created), Actor: p.Actor}
+	out := model.UpcomingChange{
+		Description: "Run handlers: " + strings.Join(p.Keys, ", ") + " changed",
+		Created:     model.FormatTime(p.Created),
+		Actor:       p.Actor,
+	}
 	if p.Unsent {
 		out.Description = "Find what is not applied: " + strings.Join(p.Keys, ", ") + " changed"
 	}
@@ -97,8 +101,15 @@ func Instance(r state.Reader, orgID, hostID string) (model.Instance, error) {
 		return model.Instance{}, NoInstance(model.NotFound, h)
 	}
 	doc := model.Instance{
-		UUID: i.ID, Version: i.Version, Organization: lookup.OrganizationName(r, orgID), Host: h.Name, State: i.State,
-		SynapseState: model.SynapseDown, Hostname: h.Name, Locked: i.Locked, Properties: slices.Clone(i.Properties),
+		UUID:         i.ID,
+		Version:      i.Version,
+		Organization: lookup.OrganizationName(r, orgID),
+		Host:         h.Name,
+		State:        i.State,
+		SynapseState: model.SynapseDown,
+		Hostname:     h.Name,
+		Locked:       i.Locked,
+		Properties:   slices.Clone(i.Properties),
 	}
 	if e, ok := state.Get[model.EnvironmentRow](r, h.EnvID()); ok {
 		doc.Environment = e.Name

@@ -9,7 +9,12 @@ import (
 // Pipeline returns the document of a pipeline. Of its host groups it has only the names, so it has no secrets.
 func Pipeline(r state.Reader, p *model.PipelineRow, _ lookup.Show) model.Pipeline {
 	doc := model.Pipeline{
-		UUID: p.ID, Version: p.Version, Name: p.Name, Description: p.Description, Organization: lookup.OrganizationName(r, p.OrgID), Stages: []model.Stage{},
+		UUID:         p.ID,
+		Version:      p.Version,
+		Name:         p.Name,
+		Description:  p.Description,
+		Organization: lookup.OrganizationName(r, p.OrgID),
+		Stages:       []model.Stage{},
 	}
 	for _, row := range p.Stages {
 		stage := model.Stage{Name: row.Name, Description: row.Description, Order: row.Order, Steps: []model.Step{}}

@@ -58,15 +58,16 @@ func driftOf(r state.Reader, hostID string) (sync model.Sync, reasons []string) 
 	return sync, reasons
 }
 
-// awaitsComparison reports whether a large write that sends nothing may have changed the description of a host, and has not reached it yet.
+// awaitsComparison reports whether a large write that sends nothing may have changed the description of a host, and has
+// not reached it yet.
 func awaitsComparison(r state.Reader, i *model.InstanceRow) bool {
 	return slices.ContainsFunc(UpcomingPlans(r, i.OrgID, i.HostID), func(p *model.DeferredPlan) bool {
 		return p.Unsent && plan.NewScope(r, r, p).Concerns(i.HostID, false)
 	})
 }
 
-// Sync lists why a host is not in sync. It renders the files of a host with resources that are not applied. These are not named if that
-// would tell something about secrets that see hides.
+// Sync lists why a host is not in sync. It renders the files of a host with resources that are not applied. These are
+// not named if that would tell something about secrets that see hides.
 func Sync(r state.Reader, h *model.HostRow, see plan.See) model.SyncStatus {
 	var host model.Host
 	host.Organization, host.Environment, host.Name = placeOf(r, h.ID)
@@ -97,13 +98,22 @@ func Sync(r state.Reader, h *model.HostRow, see plan.See) model.SyncStatus {
 		applied = &model.AppliedRow{OrgID: h.OrgID, HostID: h.ID}
 	}
 	if hasUnlistedDrift(r, h.ID) {
-		out.Resources = append(out.Resources, model.SyncResource{Sync: model.SyncDrifted, Message: unlistedText, Command: rebuild})
+		out.Resources = append(out.Resources, model.SyncResource{
+			Sync:    model.SyncDrifted,
+			Message: unlistedText,
+			Command: rebuild,
+		})
 	}
 	var behind []model.SyncResource
 	visible := true
 	add := func(u plan.Unapplied, command string) {
 		visible = visible && see.Secrets(u.Secret)
-		behind = append(behind, model.SyncResource{ID: u.Origin.ID(), Sync: model.SyncNotApplied, Message: u.Sentence(), Command: command})
+		behind = append(behind, model.SyncResource{
+			ID:      u.Origin.ID(),
+			Sync:    model.SyncNotApplied,
+			Message: u.Sentence(),
+			Command: command,
+		})
 	}
 	if _, ok := state.Get[model.NotAppliedRow](r, h.ID); ok || applied.Compare {
 		for _, u := range plan.NotApplied(r, applied) {

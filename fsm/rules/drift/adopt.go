@@ -61,8 +61,8 @@ func NeedsContent(c *model.ComplianceRow) bool {
 	return c.Type == model.TypeFiles && observedValues(c)["content"] != nil
 }
 
-// Propose computes the edit that adopts the drift of a resource. Errors: Conflict (it cannot be adopted), Forbidden (its template reads
-// settings that the caller may not see).
+// Propose computes the edit that adopts the drift of a resource. Errors: Conflict (it cannot be adopted), Forbidden
+// (its template reads settings that the caller may not see).
 func Propose(tx *state.Tx, req AdoptRequest) (*Proposal, error) {
 	ctx, app, err := lookup.ContextByName(tx, req.Host.OrgID, req.Host.ID, lookup.ApplicationName(tx, req.Drift.AppID))
 	if err != nil {
@@ -131,7 +131,8 @@ func (p *Proposal) edit() error {
 	return nil
 }
 
-// checkPlain refuses a declaration of format 2, which may be nil, unless it is the one that the host has and stands for nothing else.
+// checkPlain refuses a declaration of format 2, which may be nil, unless it is the one that the host has and stands for
+// nothing else.
 func (p *Proposal) checkPlain(res model.Resource) error {
 	if !p.app.Document.IsTemplate() {
 		return nil
@@ -144,10 +145,12 @@ func (p *Proposal) checkPlain(res model.Resource) error {
 		return errors.New("the application no longer declares it on this host")
 	}
 	if !model.IsPlain(res) {
-		return errors.New("its declaration has each or templates, and so stands for other resources too: edit the application or its settings, reapply or waive")
+		return errors.New("its declaration has each or templates, and so stands for other resources too: " +
+			"edit the application or its settings, reapply or waive")
 	}
 	if model.IsConditional(res) && slices.ContainsFunc(p.app.Document.Resources(), func(other model.Resource) bool {
-		return other != res && other.Ref().Type == p.Drift.Type && (other.Ref().Name == p.Drift.Name || collection.IsTemplate(other.Ref().Name))
+		return other != res && other.Ref().Type == p.Drift.Type &&
+			(other.Ref().Name == p.Drift.Name || collection.IsTemplate(other.Ref().Name))
 	}) {
 		return errors.New("several declarations may give it, depending on the host: edit the application, reapply or waive")
 	}
@@ -165,11 +168,14 @@ func (p *Proposal) checkObserved() error {
 	case p.observed["error"] != nil || len(p.observed) == 0:
 		return errors.New("the agent has not reported its values: see muster drift list")
 	case p.observed[collection.Differs] != nil:
-		return errors.New("the machine reports no values that a description could state: edit the application, reapply or waive")
+		return errors.New(
+			"the machine reports no values that a description could state: edit the application, reapply or waive")
 	case plan.Ineffective(p.Drift) != "":
-		return fmt.Errorf("no description can state this (%s): edit the application, reapply or waive", plan.Ineffective(p.Drift))
+		return fmt.Errorf("no description can state this (%s): edit the application, reapply or waive",
+			plan.Ineffective(p.Drift))
 	case isIncomplete(p.Drift):
-		return errors.New("the machine has more than the description can state, and would lose it: edit the application, reapply or waive")
+		return errors.New(
+			"the machine has more than the description can state, and would lose it: edit the application, reapply or waive")
 	}
 	for _, name := range slices.Sorted(maps.Keys(p.observed)) {
 		text := string(p.observed[name])
@@ -225,7 +231,8 @@ func visible(text string) string {
 	return b.String()
 }
 
-// Apply writes the proposal, and queues the changes that follow from it. Error: Conflict (something is locked, or the result is invalid).
+// Apply writes the proposal, and queues the changes that follow from it. Error: Conflict (something is locked, or the
+// result is invalid).
 func (p *Proposal) Apply() error {
 	if err := agents.RecordAnswer(p.tx, p.Drift, model.AnswerAdopt); err != nil {
 		return err
@@ -244,8 +251,10 @@ func (p *Proposal) Apply() error {
 }
 
 func (p *Proposal) write() error {
-	if len(p.settings) > 0 { // with an edit of the application, only that is sent: the host must not get the state in between
-		if err := orchestrate.BulkSettings(p.tx, lookup.OwnerOf(p.ctx), p.settings, true, orchestrate.Trigger{Handlers: !p.editsApp}); err != nil {
+	// With an edit of the application, only that is sent: the host must not get the state in between.
+	if len(p.settings) > 0 {
+		if err := orchestrate.BulkSettings(p.tx, lookup.OwnerOf(p.ctx), p.settings, true,
+			orchestrate.Trigger{Handlers: !p.editsApp}); err != nil {
 			return err
 		}
 	}

@@ -58,7 +58,9 @@ func TestAdoptionKeepsSecretsOut(t *testing.T) {
 	var doc model.Adoption
 	adopt := s.adopt("site.conf", &doc)
 	const same = "size 8;\nkey s3cret-default;\n"
-	for _, content := range []string{"size 8;\nkey s3cret-new;\n", same + "copy s3cret-default\n", same + same, "\x00" + same} {
+	for _, content := range []string{
+		"size 8;\nkey s3cret-new;\n", same + "copy s3cret-default\n", same + same, "\x00" + same,
+	} {
 		s.editSiteConf(content)
 		if err := s.Try(adopt); model.CodeOf(err) != model.Conflict || strings.Contains(err.Error(), "s3cret") {
 			t.Errorf("%q: %v", content, err)
@@ -70,7 +72,8 @@ func TestAdoptionKeepsSecretsOut(t *testing.T) {
 		t.Errorf("the plan has a secret: %s", shown)
 	}
 	s.Do(adopt)
-	if got, err := orchestrate.FileContent(s.DB.Local(), s.Org, s.AppID, "site.conf"); string(got) != "size 9;\nkey ${tls_key};\n" {
+	if got, err := orchestrate.FileContent(s.DB.Local(), s.Org, s.AppID,
+		"site.conf"); string(got) != "size 9;\nkey ${tls_key};\n" {
 		t.Errorf("the template is %q, %v", got, err)
 	}
 }
@@ -88,7 +91,8 @@ func newSiteWithAllKinds(t *testing.T) *site {
 			{"collection": "plugin.queue", "name": "mail", "attributes": {"size": 1}}]}`
 	s := newSite(t)
 	s.Do(func(tx *state.Tx) error {
-		return rulestest.Err(orchestrate.UpdateApplication(tx, s.Org, s.AppID, []byte(resources), orchestrate.Trigger{Handlers: true}))
+		return rulestest.Err(orchestrate.UpdateApplication(tx, s.Org, s.AppID,
+			[]byte(resources), orchestrate.Trigger{Handlers: true}))
 	})
 	s.Settle()
 	return s
@@ -98,7 +102,8 @@ func TestDriftBeyondTheReportedValuesIsNotAdopted(t *testing.T) {
 	t.Parallel()
 	s := newSiteWithAllKinds(t)
 	s.report("ini/size", `{"value": "2", "incomplete": true}`)
-	if err := s.Try(s.adopt("ini/size", new(model.Adoption))); err == nil || !strings.Contains(err.Error(), "would lose it") {
+	if err := s.Try(s.adopt("ini/size", new(model.Adoption))); err == nil ||
+		!strings.Contains(err.Error(), "would lose it") {
 		t.Errorf("error %v", err)
 	}
 }
@@ -181,7 +186,8 @@ func TestAdoptionLeavesTemplatesOfFormat2Alone(t *testing.T) {
 	adopt := func(resource, observed string) rulestest.Write {
 		kind, name, _ := strings.Cut(resource, "/")
 		s.Do(func(tx *state.Tx) error {
-			return agents.PutCompliance(tx, s.IDs["h00"], model.Origin{Application: "two", Type: kind, Name: name}, []byte(observed), []byte(observed))
+			return agents.PutCompliance(tx, s.IDs["h00"], model.Origin{Application: "two", Type: kind, Name: name},
+				[]byte(observed), []byte(observed))
 		})
 		return s.adopt(name, new(model.Adoption))
 	}

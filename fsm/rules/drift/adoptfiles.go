@@ -22,7 +22,12 @@ import (
 const maxContent = 1 << 20
 
 func (p *Proposal) editFile(f *model.File) error {
-	if err := p.copyValues(map[string]any{"owner": &f.Owner, "group": &f.Group, "mode": &f.Mode, "content": nil}); err != nil {
+	if err := p.copyValues(map[string]any{
+		"owner":   &f.Owner,
+		"group":   &f.Group,
+		"mode":    &f.Mode,
+		"content": nil,
+	}); err != nil {
 		return err
 	}
 	stored := p.app.Files[f.Name]
@@ -50,7 +55,8 @@ func (p *Proposal) editContent(f *model.File, digest *string) error {
 		p.describe("edit the content of %s in application %s", p.noun(), p.app.Name)
 		p.addDiff("content of "+p.Resource, string(old), string(content))
 	} else {
-		p.describe("replace the binary %s in application %s by %d bytes with the SHA-256 %s", p.noun(), p.app.Name, len(content), state.Digest(content))
+		p.describe("replace the binary %s in application %s by %d bytes with the SHA-256 %s", p.noun(),
+			p.app.Name, len(content), state.Digest(content))
 	}
 	*digest, err = state.PutContent(p.tx, p.app.OrgID, content)
 	return err
@@ -66,7 +72,8 @@ func (p *Proposal) checkContent(f *model.File, old []byte) error {
 	}
 	versions, err := plan.VersionsOf(p.tx, p.app.OrgID, p.Host.ID, p.app.Name, f.Name, p.See)
 	if err == nil && versions.ChangesSecret(p.Content) {
-		err = errors.New("a line that differs may contain a secret: change the secret with muster setting set, or edit the template")
+		err = errors.New(
+			"a line that differs may contain a secret: change the secret with muster setting set, or edit the template")
 	}
 	return err
 }
@@ -85,7 +92,8 @@ func (p *Proposal) adoptedContent(f *model.File, old []byte) ([]byte, error) {
 		text, err := p.carry(template, string(p.Content))
 		return []byte(text), err
 	case template.HasCode():
-		return nil, errors.New("it is a template, and the machine's file is not UTF-8 text: reapply, or replace the template with muster file upload")
+		return nil, errors.New("it is a template, and the machine's file is not UTF-8 text: " +
+			"reapply, or replace the template with muster file upload")
 	}
 	return p.Content, plan.CheckTemplate(p.tx, p.app.OrgID, f, p.Content)
 }
@@ -103,7 +111,9 @@ func (p *Proposal) carry(t unrender.Template, found string) (string, error) {
 	}
 	for _, key := range slices.Sorted(maps.Keys(changed)) {
 		setting := model.Setting{Key: key, Value: changed[key]}
-		if slices.ContainsFunc(p.settings, func(s model.Setting) bool { return s.Key == key && bytes.Equal(s.Value, setting.Value) }) {
+		if slices.ContainsFunc(p.settings, func(s model.Setting) bool {
+			return s.Key == key && bytes.Equal(s.Value, setting.Value)
+		}) {
 			continue
 		}
 		if old, ok := state.Get[model.SettingRow](p.tx, model.SettingKey(p.ctx.ID, key)); ok {
@@ -111,7 +121,8 @@ func (p *Proposal) carry(t unrender.Template, found string) (string, error) {
 		}
 		p.settings = append(p.settings, setting)
 		p.describe("set setting %s of application %s to %s, on host %s only", key, p.app.Name, setting.Value, p.Host.Name)
-		p.addDiff("settings of "+p.Host.Name, fmt.Sprintf("%s: %s\n", key, t.Settings[key]), fmt.Sprintf("%s: %s\n", key, setting.Value))
+		p.addDiff("settings of "+p.Host.Name,
+			fmt.Sprintf("%s: %s\n", key, t.Settings[key]), fmt.Sprintf("%s: %s\n", key, setting.Value))
 	}
 	return text, nil
 }
@@ -140,7 +151,9 @@ func (p *Proposal) editTree(t *model.Tree, res model.Resource) (err error) {
 		return errors.New("it is the top of a tree: edit the tree in the application")
 	}
 	if p.isMissing() {
-		p.tree.Entries = slices.DeleteFunc(p.tree.Entries, func(e model.TreeEntry) bool { return strings.HasPrefix(e.Path+"/", path+"/") })
+		p.tree.Entries = slices.DeleteFunc(p.tree.Entries, func(e model.TreeEntry) bool {
+			return strings.HasPrefix(e.Path+"/", path+"/")
+		})
 		p.editsApp = true
 		p.describe("remove %s from tree %s of application %s", path, t.Name, p.app.Name)
 		return nil

@@ -66,7 +66,12 @@ func (p *Proposal) editResource(res model.Resource) error {
 		return p.copyValues(map[string]any{"gid": &r.GID})
 	case *model.UserResource:
 		return p.copyValues(map[string]any{
-			"uid": &r.UID, "group": &r.LoginGroup, "groups": &r.Groups, "dir": &r.Home, "shell": &r.Shell, "gecos": &r.FullName,
+			"uid":    &r.UID,
+			"group":  &r.LoginGroup,
+			"groups": &r.Groups,
+			"dir":    &r.Home,
+			"shell":  &r.Shell,
+			"gecos":  &r.FullName,
 		})
 	case *model.Package:
 		if r.Absent() {
@@ -75,7 +80,8 @@ func (p *Proposal) editResource(res model.Resource) error {
 			return nil
 		}
 		if r.Latest() && p.observed["version"] != nil {
-			return errors.New("the package is described as the latest, and a newer version is available: edit the application, reapply or waive")
+			return errors.New(
+				"the package is described as the latest, and a newer version is available: edit the application, reapply or waive")
 		}
 		return p.copyValues(map[string]any{"version": &r.Version, "hold": &r.Hold})
 	case *model.Repository:
@@ -85,7 +91,8 @@ func (p *Proposal) editResource(res model.Resource) error {
 	return p.copyValues(nil)
 }
 
-// copyValues decodes the observed values into the fields for their attributes. It ignores an attribute whose field is nil.
+// copyValues decodes the observed values into the fields for their attributes. It ignores an attribute whose field is
+// nil.
 func (p *Proposal) copyValues(fields map[string]any) error {
 	for _, name := range slices.Sorted(maps.Keys(p.observed)) {
 		field, known := fields[name]
@@ -105,7 +112,8 @@ func (p *Proposal) describeValue(name string) {
 }
 
 func errNotStatable(name string) error {
-	return fmt.Errorf("its description cannot state what the machine has as %.40q: edit the application, reapply or waive", name)
+	return fmt.Errorf("its description cannot state what the machine has as %.40q: edit the application, reapply or waive",
+		name)
 }
 
 // noun names the resource: "file motd".
@@ -133,14 +141,17 @@ func without[T any, P interface {
 	return slices.DeleteFunc(list, func(res T) bool { return P(&res).Ref() == ref })
 }
 
-// switchService overrides a service on the host. It follows whether the service runs, so that an adoption never starts or stops one.
+// switchService overrides a service on the host. It follows whether the service runs, so that an adoption never starts
+// or stops one.
 func (p *Proposal) switchService(s *model.Service) error {
 	if plan.ServiceOn(p.ctx, s).Running != nil {
-		return errors.New("the service states running apart from enabled, which one host cannot override: edit the application, reapply or waive")
+		return errors.New("the service states running apart from enabled, which one host cannot override: " +
+			"edit the application, reapply or waive")
 	}
 	var running bool
 	if json.Unmarshal(p.observed["running"], &running) != nil {
-		return errors.New("a service is described as running and enabled, or as neither, so adopting would start or stop it: reapply or waive")
+		return errors.New("a service is described as running and enabled, or as neither, so adopting would start or stop " +
+			"it: reapply or waive")
 	}
 	old := plan.ServiceOn(p.ctx, s).Enabled
 	if old != nil && *old == running {
@@ -153,7 +164,8 @@ func (p *Proposal) switchService(s *model.Service) error {
 		words = "running, and started at boot"
 	}
 	p.describe("describe %s as %s, on host %s only", p.noun(), words, p.Host.Name)
-	p.addDiff(p.noun()+" of "+p.Host.Name, fmt.Sprintf("enabled: %s\n", model.ToJSON(old)), fmt.Sprintf("enabled: %t\n", running))
+	p.addDiff(p.noun()+" of "+p.Host.Name, fmt.Sprintf("enabled: %s\n", model.ToJSON(old)),
+		fmt.Sprintf("enabled: %t\n", running))
 	return nil
 }
 
@@ -185,7 +197,8 @@ func (p *Proposal) editEntry(e *model.Entry) error {
 		case d.IsSecret(name) || !statable(name) || (builtIn && isInstruction(name)) || string(p.observed[name]) == "null":
 			return errNotStatable(name)
 		case (name == "url" || name == "source") && slices.ContainsFunc(slices.Collect(maps.Keys(attributes)), d.IsSecret):
-			return fmt.Errorf("all hosts would send their credentials to the %s that this machine names: edit the application", name)
+			return fmt.Errorf("all hosts would send their credentials to the %s that this machine names: edit the application",
+				name)
 		case isTemplate:
 			if err := p.editTemplatedAttribute(attributes, name); err != nil {
 				return err
@@ -193,7 +206,8 @@ func (p *Proposal) editEntry(e *model.Entry) error {
 		default:
 			attributes[name] = p.observed[name]
 			p.describeValue(name)
-			if alone := (model.Entry{Attributes: model.ToJSON(map[string]any{name: attributes[name]})}); len(alone.Templates()) > 0 {
+			if alone := (model.Entry{Attributes: model.ToJSON(map[string]any{name: attributes[name]})}); len(alone.Templates()) >
+				0 {
 				e.Verbatim = true
 			}
 		}
@@ -208,9 +222,11 @@ func (p *Proposal) editEntry(e *model.Entry) error {
 	return nil
 }
 
-// isInstruction reports whether an attribute of a built-in collection says how to apply a resource. Only a forged report has one.
+// isInstruction reports whether an attribute of a built-in collection says how to apply a resource. Only a forged
+// report has one.
 func isInstruction(name string) bool {
-	return slices.Contains([]string{"validate", "force", "create", "after", "before", "knownHosts", "username", "maxSize", "depth"}, name)
+	return slices.Contains([]string{"validate", "force", "create", "after", "before",
+		"knownHosts", "username", "maxSize", "depth"}, name)
 }
 
 // hasAttribute reports whether a built-in collection has an attribute.

@@ -24,7 +24,8 @@ type Store interface {
 	Update(ctx context.Context, fn func(*state.Tx) error) error
 }
 
-// Run is the leader's duty that ends expired waivers, sends reminders and deletes old questions. It works until ctx ends.
+// Run is the leader's duty that ends expired waivers, sends reminders and deletes old questions. It works until ctx
+// ends.
 func Run(ctx context.Context, store Store) error {
 	for {
 		ws := state.NewWatchSet()
@@ -43,8 +44,8 @@ func Run(ctx context.Context, store Store) error {
 	}
 }
 
-// Step makes one commit for each organization in which something is due. It returns how long there is nothing to do unless something
-// in ws changes.
+// Step makes one commit for each organization in which something is due. It returns how long there is nothing to do
+// unless something in ws changes.
 func Step(ctx context.Context, store Store, ws *state.WatchSet) (time.Duration, error) {
 	view, err := store.View(ctx)
 	if err != nil {

@@ -24,8 +24,8 @@ const (
 	maxRemind    = 30 * day
 )
 
-// Find returns the compliance error of a host's resource, which is named by its id, COLLECTION/NAME, its name or its path.
-// Errors: NotFound, Invalid (several match).
+// Find returns the compliance error of a host's resource, which is named by its id, COLLECTION/NAME, its name or its
+// path. Errors: NotFound, Invalid (several match).
 func Find(r state.Reader, h *model.HostRow, name string) (*model.ComplianceRow, error) {
 	all := state.List[model.ComplianceRow](r, model.ComplianceOf(h.ID))
 	c, err := find(r, all, name, func(c *model.ComplianceRow) model.HostResource { return agents.ResourceOf(r, c) })
@@ -57,8 +57,8 @@ func find[T any](r state.Reader, rows []*T, name string, resourceOf func(*T) mod
 	return found, nil
 }
 
-// Waive accepts the drift of a resource for a time. It replaces an earlier waiver, and answers an open question. Errors: Invalid,
-// NotFound, Conflict (the host has too many).
+// Waive accepts the drift of a resource for a time. It replaces an earlier waiver, and answers an open question.
+// Errors: Invalid, NotFound, Conflict (the host has too many).
 func Waive(tx *state.Tx, h *model.HostRow, a model.HostAction) (*model.WaiverRow, error) {
 	until, err := endOfWaiver(tx.Now(), a)
 	if err := cmp.Or(err, checkLength("reason", a.Reason, maxText)); err != nil {
@@ -73,12 +73,14 @@ func Waive(tx *state.Tx, h *model.HostRow, a model.HostAction) (*model.WaiverRow
 		return nil, err
 	}
 	w := &model.WaiverRow{
-		HostResource: agents.ResourceOf(tx, found), Covers: agents.Deviations(found),
-		Waiver: model.Waiver{Until: until.UTC(), Reason: reason, Any: a.Any, By: tx.Actor(), Since: tx.Now().UTC()},
+		HostResource: agents.ResourceOf(tx, found),
+		Covers:       agents.Deviations(found),
+		Waiver:       model.Waiver{Until: until.UTC(), Reason: reason, Any: a.Any, By: tx.Actor(), Since: tx.Now().UTC()},
 	}
 	if !agents.HasWaiver(tx, found) {
 		if len(state.Keys[model.WaiverRow](tx, model.ObjectsOf(h.ID))) >= maxPerHost {
-			return nil, model.Errorf(model.Conflict, "host %q has %d waivers, which is the limit: revoke some, or change its description", h.Name, maxPerHost)
+			return nil, model.Errorf(model.Conflict,
+				"host %q has %d waivers, which is the limit: revoke some, or change its description", h.Name, maxPerHost)
 		}
 		if err := agents.RecordAnswer(tx, found, model.AnswerWaive); err != nil {
 			return nil, err
@@ -89,13 +91,16 @@ func Waive(tx *state.Tx, h *model.HostRow, a model.HostAction) (*model.WaiverRow
 	if err := cmp.Or(state.Put(tx, w), state.Put(tx, &waived)); err != nil {
 		return nil, err
 	}
-	return w, notify.Host(tx, model.NotificationLogOf, "", h.ID, agents.OriginOf(tx, &w.HostResource).ID()+" is "+w.String())
+	return w, notify.Host(tx, model.NotificationLogOf, "", h.ID,
+		agents.OriginOf(tx, &w.HostResource).ID()+" is "+w.String())
 }
 
 // endOfWaiver returns the time that until or for states. A date includes its day, in UTC.
 func endOfWaiver(now time.Time, a model.HostAction) (time.Time, error) {
 	if (a.Until == "") == (a.For == "") {
-		return now, model.Errorf(model.Invalid, "a waiver needs one end: give either until, a date like %s, or for, a duration like 7d", now.Add(7*day).Format(time.DateOnly))
+		return now, model.Errorf(model.Invalid,
+			"a waiver needs one end: give either until, a date like %s, or for, a duration like 7d",
+			now.Add(7*day).Format(time.DateOnly))
 	}
 	if a.For != "" {
 		length := model.ParseDuration(a.For)
@@ -147,8 +152,8 @@ func endWaiver(tx *state.Tx, w *model.WaiverRow, why string) error {
 	return notify.Host(tx, nil, model.NoticeDrift, w.HostID, text)
 }
 
-// Ask opens a question about the drift of a resource, and sends it. It replaces an earlier question or a waiver. Errors: Invalid,
-// NotFound, Conflict (the host has too many).
+// Ask opens a question about the drift of a resource, and sends it. It replaces an earlier question or a waiver.
+// Errors: Invalid, NotFound, Conflict (the host has too many).
 func Ask(tx *state.Tx, h *model.HostRow, a model.HostAction) (*model.QuestionRow, error) {
 	remind := model.ParseDuration(cmp.Or(a.Remind, "1d"))
 	if remind < minRemind || remind > maxRemind {
@@ -162,8 +167,14 @@ func Ask(tx *state.Tx, h *model.HostRow, a model.HostAction) (*model.QuestionRow
 		return nil, err
 	}
 	q := &model.QuestionRow{
-		HostResource: agents.ResourceOf(tx, c), Remind: int(remind.Seconds()),
-		Question: model.Question{To: model.PlainText(a.To), Message: model.PlainText(a.Message), By: tx.Actor(), Since: tx.Now().UTC()},
+		HostResource: agents.ResourceOf(tx, c),
+		Remind:       int(remind.Seconds()),
+		Question: model.Question{
+			To:      model.PlainText(a.To),
+			Message: model.PlainText(a.Message),
+			By:      tx.Actor(),
+			Since:   tx.Now().UTC(),
+		},
 	}
 	if err := makeRoom(tx, q); err != nil {
 		return nil, err
@@ -196,7 +207,8 @@ func send(tx *state.Tx, q *model.QuestionRow, c *model.ComplianceRow) error {
 	if err := state.Put(tx, q); err != nil {
 		return err
 	}
-	text := agents.OriginOf(tx, &q.HostResource).ID() + " needs an answer (see muster drift questions): " + q.String() + " (" + c.Message + ")"
+	text := agents.OriginOf(tx, &q.HostResource).ID() + " needs an answer (see muster drift questions): " +
+		q.String() + " (" + c.Message + ")"
 	if q.Reminders > 0 {
 		text = "reminder " + strconv.Itoa(q.Reminders) + ": " + text
 	}
@@ -206,12 +218,19 @@ func send(tx *state.Tx, q *model.QuestionRow, c *model.ComplianceRow) error {
 // DescribeWaiver returns the document of a waiver.
 func DescribeWaiver(r state.Reader, w *model.WaiverRow) model.HostWaiver {
 	c := agents.DriftOf(r, &w.HostResource)
-	return model.HostWaiver{Subject: subjectOf(r, &w.HostResource, c), Waiver: w.Waiver, Exceeded: c != nil && c.Sync != model.SyncWaived}
+	return model.HostWaiver{
+		Subject:  subjectOf(r, &w.HostResource, c),
+		Waiver:   w.Waiver,
+		Exceeded: c != nil && c.Sync != model.SyncWaived,
+	}
 }
 
 // DescribeQuestion returns the document of a question.
 func DescribeQuestion(r state.Reader, q *model.QuestionRow) model.HostQuestion {
-	return model.HostQuestion{Subject: subjectOf(r, &q.HostResource, agents.DriftOf(r, &q.HostResource)), Question: q.Question}
+	return model.HostQuestion{
+		Subject:  subjectOf(r, &q.HostResource, agents.DriftOf(r, &q.HostResource)),
+		Question: q.Question,
+	}
 }
 
 func subjectOf(r state.Reader, res *model.HostResource, c *model.ComplianceRow) model.Subject {

@@ -87,7 +87,11 @@ func TestInvalidWaiversAndQuestionsAreRefused(t *testing.T) {
 	s.report("files/site.conf", `{"mode": "0600"}`)
 	s.Refused(model.Invalid, "reason is missing", s.waive(model.HostAction{Resource: "site.conf", For: "1h", Reason: " "}))
 	s.Refused(model.Invalid, "needs one end", s.waive(model.HostAction{Resource: "site.conf", Reason: "r"}))
-	s.Refused(model.Invalid, "next ten years", s.waive(model.HostAction{Resource: "site.conf", Until: "2001-01-01", Reason: "r"}))
+	s.Refused(model.Invalid, "next ten years", s.waive(model.HostAction{
+		Resource: "site.conf",
+		Until:    "2001-01-01",
+		Reason:   "r",
+	}))
 	s.Refused(model.NotFound, `host "h00" has no`, s.waive(model.HostAction{Resource: "nginx", For: "1h", Reason: "r"}))
 	s.Refused(model.Invalid, "from 1m", s.ask(model.HostAction{Resource: "site.conf", Remind: "1s"}))
 	s.Refused(model.Invalid, "resource is missing", s.ask(model.HostAction{}))
@@ -111,7 +115,8 @@ func TestWaiverCoversOneDeviationUntilItExpires(t *testing.T) {
 	s.pass(time.Hour)
 	s.expectHost(model.HostError, 0, 3)
 
-	all := s.Act(model.Waves{}, `"action": "waive", "resource": "applications/web/files/site.conf", "for": "1d", "reason": "r", "any": true`)
+	all := s.Act(model.Waves{},
+		`"action": "waive", "resource": "applications/web/files/site.conf", "for": "1d", "reason": "r", "any": true`)
 	s.Expect(all, model.RolloutSucceeded, model.RolloutCounts{Succeeded: 1, Skipped: 1})
 	s.report("files/site.conf", `{"owner": "bin"}`)
 	s.expectHost(model.HostReady, 1, 3)
@@ -130,12 +135,15 @@ func TestQuestionIsRepeatedUntilItIsAnswered(t *testing.T) {
 	s.pass(time.Hour)
 	s.pass(time.Minute)
 	s.expectHost(model.HostError, 1, 3)
-	events, _, err := state.Events(s.DB.Local(), state.EventsStart(s.DB.Local()), 10, func(e *state.Event) bool { return e.Kind == "question.updated" })
+	events, _, err := state.Events(s.DB.Local(), state.EventsStart(s.DB.Local()), 10, func(e *state.Event) bool {
+		return e.Kind == "question.updated"
+	})
 	if err != nil || len(events) != 1 || !strings.Contains(events[0].Note, "admin asks ops: keep?") {
 		t.Errorf("events of reminders: %v, %v", events, err)
 	}
 	s.ExpectJSON(s.questions(), `"reminders":1`)
-	s.ExpectJSON(document.Sync(s.DB.Local(), s.host(), plan.SeeAll), "; admin asks ops: keep?; likely cause: a login of root")
+	s.ExpectJSON(document.Sync(s.DB.Local(), s.host(), plan.SeeAll),
+		"; admin asks ops: keep?; likely cause: a login of root")
 
 	s.Do(s.waive(model.HostAction{Resource: "site.conf", For: "1h", Reason: "r"}))
 	s.ExpectJSON(s.questions(), `"answer":"waive","answeredBy":"admin"`)
@@ -151,7 +159,8 @@ func TestQuestionIsRepeatedUntilItIsAnswered(t *testing.T) {
 	}
 }
 
-// answerThenUninstall answers the drift of a package that two applications declare, and uninstalls the one for which it was answered.
+// answerThenUninstall answers the drift of a package that two applications declare, and uninstalls the one for which it
+// was answered.
 func (s *site) answerThenUninstall(answer rulestest.Write) {
 	s.T.Helper()
 	s.App(`{"name": "proxy", "packages": [{"name": "nginx"}]}`)
@@ -178,7 +187,8 @@ func TestQuestionFollowsItsResourceIntoAnotherApplication(t *testing.T) {
 	t.Parallel()
 	s := newSite(t)
 	s.answerThenUninstall(s.ask(model.HostAction{Resource: "packages/nginx"}))
-	if got := s.questions(); len(got) != 1 || got[0].Answer != "" || got[0].Resource != "applications/proxy/packages/nginx" {
+	if got := s.questions(); len(got) != 1 || got[0].Answer != "" ||
+		got[0].Resource != "applications/proxy/packages/nginx" {
 		t.Errorf("the questions are %+v", got)
 	}
 }

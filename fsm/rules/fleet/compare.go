@@ -39,7 +39,8 @@ func (q *query) compareKey(key string, operator selector.Operator, values ...sel
 			}
 		}
 		switch {
-		case v.Pattern || operator != selector.Equal || f.compare != nil || (f.key == keyAddress && strings.Contains(v.Text, "/")):
+		case v.Pattern || operator != selector.Equal || f.compare != nil ||
+			(f.key == keyAddress && strings.Contains(v.Text, "/")):
 			others = append(others, v)
 		case f.exact:
 			exact[v.Text] = true
@@ -55,7 +56,8 @@ func (q *query) compareKey(key string, operator selector.Operator, values ...sel
 	}
 	tests, err := compileEach(q, others, func(v selector.Value) (test, error) { return q.test(f, operator, v) })
 	return q.anyValue(f, func(h *Host, value string) bool {
-		return exact[value] || (len(folded) > 0 && folded[strings.ToLower(value)]) || slices.ContainsFunc(tests, func(t test) bool { return t(h, value) })
+		return exact[value] || (len(folded) > 0 && folded[strings.ToLower(value)]) ||
+			slices.ContainsFunc(tests, func(t test) bool { return t(h, value) })
 	}), err
 }
 
@@ -132,9 +134,11 @@ func (q *query) holds(f *field, h *Host, value string, operator selector.Operato
 		return beginsWithDigit(value) == beginsWithDigit(other) && operator.Holds(version.Debian(value, other))
 	}
 	result := operator.Holds(cmp.Compare(x, y))
-	if !f.numbers && strings.Contains(value, ".") && strings.Contains(other, ".") && min(x, y) >= 0 && result != operator.Holds(version.Debian(value, other)) {
-		q.doubt(unsafe, fmt.Sprintf("%s is compared with %.40s as a number, although some values give another result as versions, like 3.10 and 3.9: "+
-			"write v%.40[2]s to compare versions, or {KEY + 0 < %.40[2]s} to compare numbers", cmp.Or(f.key, "a value"), other))
+	if !f.numbers && strings.Contains(value, ".") && strings.Contains(other, ".") && min(x, y) >= 0 &&
+		result != operator.Holds(version.Debian(value, other)) {
+		q.doubt(unsafe, fmt.Sprintf(
+			"%s is compared with %.40s as a number, although some values give another result as versions, like 3.10 and 3.9: "+
+				"write v%.40[2]s to compare versions, or {KEY + 0 < %.40[2]s} to compare numbers", cmp.Or(f.key, "a value"), other))
 	}
 	return result
 }

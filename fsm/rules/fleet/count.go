@@ -51,8 +51,8 @@ func (q *query) count(values valuesFunc, hosts []*Host) map[string]int {
 	return counts
 }
 
-// Facets counts the hosts by state, environment, application, system, platform, agent, updates and reboot. Except for applications, the
-// terms of a facet's own key are left out, so that it shows what other values would select.
+// Facets counts the hosts by state, environment, application, system, platform, agent, updates and reboot. Except for
+// applications, the terms of a facet's own key are left out, so that it shows what other values would select.
 func (s *Selection) Facets() map[string][]model.Facet {
 	all := map[string][]model.Facet{}
 	matching := classify(s.Hosts)
@@ -115,7 +115,10 @@ func (s *Selection) GroupBy(key string) ([]*model.HostCount, error) {
 		id := model.Facet{Value: value, Query: query}
 		g := groups[id]
 		if g == nil {
-			g = &model.HostCount{Facet: model.Facet{Value: shorten(value), Query: cmp.Or(query, model.Term(f.key, shorten(value)))}, States: model.StatusCounts{}}
+			g = &model.HostCount{
+				Facet:  model.Facet{Value: shorten(value), Query: cmp.Or(query, model.Term(f.key, shorten(value)))},
+				States: model.StatusCounts{},
+			}
 			groups[id] = g
 		}
 		addToCount(g, &h.Summary)

@@ -45,7 +45,8 @@ func (q *query) noteLack(lacks bool, what string) {
 	}
 }
 
-// sparing returns matches. As part of an exclusion, the result also notes if the host lacks the data that could spare it.
+// sparing returns matches. As part of an exclusion, the result also notes if the host lacks the data that could spare
+// it.
 func (q *query) sparing(matches predicate) predicate {
 	if !q.excluding || q.rechecking || q.hosts == nil {
 		return matches
@@ -70,8 +71,8 @@ func (q *query) checkSpares(matches predicate, text string) {
 // maxChecked is how many values of a term are checked, except for names and ids. Longer lists are not typed by hand.
 const maxChecked = 20
 
-// checkedTerm compiles a term, and records a doubt for each of its values that is excluded, or is one of several, and matches no host.
-// Such a value may be a typing error.
+// checkedTerm compiles a term, and records a doubt for each of its values that is excluded, or is one of several, and
+// matches no host. Such a value may be a typing error.
 func (q *query) checkedTerm(t selector.Term) (predicate, error) {
 	matches, err := q.term(t)
 	if err != nil || q.rechecking || q.hosts == nil {
@@ -118,8 +119,8 @@ func (q *query) mayBeTypingError(t selector.Term, family, name string) bool {
 // maxUnmatched is how many values of a term are reported.
 const maxUnmatched = 10
 
-// unmatched returns values of a term that no host matches. It leaves out words from a fixed list, such as states and environments,
-// since a typing error in them is refused.
+// unmatched returns values of a term that no host matches. It leaves out words from a fixed list, such as states and
+// environments, since a typing error in them is refused.
 func (q *query) unmatched(t selector.Term, family string, whole predicate) (texts []string) {
 	terms := q.terms
 	q.rechecking = true

@@ -11,11 +11,13 @@ import (
 	"github.com/muster-hq/muster/fsm/state"
 )
 
-// expectQuestions checks that selectors must be confirmed and have a warning with a string, or for "" that they need not.
+// expectQuestions checks that selectors must be confirmed and have a warning with a string, or for "" that they need
+// not.
 func (f *seededFleet) expectQuestions(cases map[string]string) {
 	f.T.Helper()
 	for selector, want := range cases {
-		if s := f.selection(selector); s.BareWords != (want != "") || !strings.Contains(strings.Join(s.Warnings, "\n"), want) {
+		if s := f.selection(selector); s.BareWords != (want != "") ||
+			!strings.Contains(strings.Join(s.Warnings, "\n"), want) {
 			f.T.Errorf("%s asks: %v, with the warnings %q; want %q", selector, s.BareWords, s.Warnings, want)
 		}
 	}
@@ -34,10 +36,18 @@ func TestValuesThatMayBeVersionsAreNotComparedAsNumbersSilently(t *testing.T) {
 	for i, value := range []string{`"3.8"`, `"3.10"`, `3.12`} {
 		f.Set(lookup.OwnerOf(f.host(i)), rulestest.PlainSetting("python", value))
 	}
-	f.expect(map[string]string{"setting.python<v3.9": "0", `{setting.python >= "v3.10"}`: "12", "{setting.python + 0 < 3.5}": "12"})
+	f.expect(map[string]string{
+		"setting.python<v3.9":         "0",
+		`{setting.python >= "v3.10"}`: "12",
+		"{setting.python + 0 < 3.5}":  "12",
+	})
 	f.expectQuestions(map[string]string{
-		"setting.python<3.9": "write v3.9 to compare versions", "{3.9 <= setting.python}": "write v3.9",
-		"setting.python<v3.9": "", "{setting.python + 0 < 3.9}": "", "setting.python<4.0": "", "setting.python>3": "",
+		"setting.python<3.9":         "write v3.9 to compare versions",
+		"{3.9 <= setting.python}":    "write v3.9",
+		"setting.python<v3.9":        "",
+		"{setting.python + 0 < 3.9}": "",
+		"setting.python<4.0":         "",
+		"setting.python>3":           "",
 	})
 }
 
@@ -47,11 +57,17 @@ func TestEveryExclusionThatSparesNoHostMustBeConfirmed(t *testing.T) {
 	f.save("none", "name:nothing", nil)
 	f.save("careless", "-label.tier:bd", nil)
 	cases := map[string]string{
-		`{label.tier != "db"}`: "", `{not (label.tier != "bd")}`: "", "-state:updating": "", "-document:facter": "", `{not (name matches "^db")}`: "",
+		`{label.tier != "db"}`:       "",
+		`{not (label.tier != "bd")}`: "",
+		"-state:updating":            "",
+		"-document:facter":           "",
+		`{not (name matches "^db")}`: "",
 	}
 	for _, selector := range []string{
-		`{label.tier != "bd"}`, `{"bd" != label.tier}`, `{label.tier not in ["db", "bd"]}`, `{!(label.tier == "bd")}`, `{name not matches "^bd"}`,
-		`{not (name startsWith "bd")}`, `-{label.tier == "bd"}`, "label.tier!=bd", "{name != label.tier}", "-setting.port:8O", "-fact.cpus>999",
+		`{label.tier != "bd"}`, `{"bd" != label.tier}`, `{label.tier not in ["db", "bd"]}`,
+		`{!(label.tier == "bd")}`, `{name not matches "^bd"}`,
+		`{not (name startsWith "bd")}`, `-{label.tier == "bd"}`, "label.tier!=bd",
+		"{name != label.tier}", "-setting.port:8O", "-fact.cpus>999",
 		"-package:ngnix", "-role:none", "role:careless", "-(app:db label.tier:web)", "-label.hold:yes",
 	} {
 		cases[selector] = "excludes no host"
@@ -68,7 +84,12 @@ func TestExclusionThatLacksDataOfAHostMustBeConfirmed(t *testing.T) {
 	f.save("databases", "document.role.kind:db", model.Labels{"kind": "db"})
 	f.putDocument(0, "role", `{"kind": "db"}`)
 	f.putDocument(1, "role", `{"kind": "web"}`)
-	exclusions := []string{"-label.kind:db", `{label.kind != "db"}`, "-document.role.kind:db", `{not (document.role.kind contains "db")}`}
+	exclusions := []string{
+		"-label.kind:db",
+		`{label.kind != "db"}`,
+		"-document.role.kind:db",
+		`{not (document.role.kind contains "db")}`,
+	}
 	for _, selector := range exclusions {
 		f.expectQuestions(map[string]string{selector: "have not reported", selector + " name:web*": ""})
 	}
@@ -85,10 +106,15 @@ func TestAlternativeThatMatchesNoHostIsNamed(t *testing.T) {
 	name := f.host(0).Name
 	id := f.host(1).ID
 	f.expectQuestions(map[string]string{
-		"name:" + name + ",wbe2": "name:wbe2 matches no host", "name:" + strings.Repeat(name+",", 50) + "wbe2": "name:wbe2",
-		"name:" + name + " or name:wbe2": "name:wbe2", "web* or bd*": "bd* matches", `{name in ["wbe2", "` + name + `"]}`: "name:wbe2",
-		"id:" + id + ",0123": "id:0123", "address:10.0.0.1,10.9.9.9": "10.9.9.9",
-		"id:" + strings.ToLower(id) + "," + id: "", "web* or db*": "",
+		"name:" + name + ",wbe2":                        "name:wbe2 matches no host",
+		"name:" + strings.Repeat(name+",", 50) + "wbe2": "name:wbe2",
+		"name:" + name + " or name:wbe2":                "name:wbe2",
+		"web* or bd*":                                   "bd* matches",
+		`{name in ["wbe2", "` + name + `"]}`:            "name:wbe2",
+		"id:" + id + ",0123":                            "id:0123",
+		"address:10.0.0.1,10.9.9.9":                     "10.9.9.9",
+		"id:" + strings.ToLower(id) + "," + id:          "",
+		"web* or db*":                                   "",
 	})
 	if s := f.selection("label.tier:web,bd"); len(s.Warnings) != 1 || s.Warnings[0] != "label.tier:bd matches no host" {
 		t.Errorf("the warnings are %q", s.Warnings)

@@ -45,8 +45,9 @@ func (q *query) resourceIDs() func(c *model.ComplianceRow) string {
 	}
 }
 
-// Drift returns a page of the compliance errors of the hosts in groups, by default those with the most hosts first. If resource is not
-// empty, only errors with this id, name or path count. The cursor of the result is the position for the next page. Error: Invalid.
+// Drift returns a page of the compliance errors of the hosts in groups, by default those with the most hosts first. If
+// resource is not empty, only errors with this id, name or path count. The cursor of the result is the position for the
+// next page. Error: Invalid.
 func (s *Selection) Drift(by, resource string, req PageRequest) (model.DriftList, error) {
 	list := model.DriftList{All: len(s.Hosts), Items: []model.DriftGroup{}, Warnings: s.Warnings}
 	by = cmp.Or(by, byResource)
@@ -98,7 +99,11 @@ func (s *Selection) Drift(by, resource string, req PageRequest) (model.DriftList
 
 // narrowed returns the selection with one more condition.
 func (s *Selection) narrowed(matches predicate) *Selection {
-	out := &Selection{query: s.query, Hosts: slices.DeleteFunc(slices.Clone(s.Hosts), not(matches)), nearMisses: map[string][]*Host{}}
+	out := &Selection{
+		query:      s.query,
+		Hosts:      slices.DeleteFunc(slices.Clone(s.Hosts), not(matches)),
+		nearMisses: map[string][]*Host{},
+	}
 	for key, hosts := range s.nearMisses {
 		out.nearMisses[key] = slices.DeleteFunc(slices.Clone(hosts), not(matches))
 	}
@@ -148,7 +153,13 @@ func (s *Selection) describeDrift(by string, findings []finding) model.DriftGrou
 	first := findings[0]
 	host := &findings[0].host.Summary
 	hosts, since := extent(findings)
-	g := model.DriftGroup{ID: first.group(by), Hosts: hosts, Errors: len(findings), Since: model.FormatTime(since), Differences: differences(findings)}
+	g := model.DriftGroup{
+		ID:          first.group(by),
+		Hosts:       hosts,
+		Errors:      len(findings),
+		Since:       model.FormatTime(since),
+		Differences: differences(findings),
+	}
 	for _, f := range findings {
 		g.Environments = insertSorted(g.Environments, f.host.Summary.Environment)
 	}

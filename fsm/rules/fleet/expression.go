@@ -25,8 +25,8 @@ const (
 
 var errRegexps = errors.New("the regular expressions are too large together: use fewer, or patterns like name:web*")
 
-// expression is a condition in the language of expr-lang. Its tree is compiled to the predicates of terms, so keys, versions, missing
-// values and the limit of work mean the same in both. There are no loops.
+// expression is a condition in the language of expr-lang. Its tree is compiled to the predicates of terms, so keys,
+// versions, missing values and the limit of work mean the same in both. There are no loops.
 type expression struct {
 	*query
 	source []rune
@@ -73,7 +73,9 @@ func (e expression) condition(node ast.Node) (predicate, error) {
 			return e.search(n)
 		}
 	}
-	return nil, fmt.Errorf("the part at %.40q is not a condition: use ==, !=, <, <=, >, >=, in, matches, contains, startsWith or endsWith", e.from(node))
+	return nil, fmt.Errorf(
+		"the part at %.40q is not a condition: use ==, !=, <, <=, >, >=, in, matches, contains, startsWith or endsWith",
+		e.from(node))
 }
 
 func (e expression) comparison(left ast.Node, operator selector.Operator, right ast.Node) (predicate, error) {
@@ -119,7 +121,12 @@ func (e expression) search(n *ast.BinaryNode) (predicate, error) {
 		return nil, fmt.Errorf("%s needs a string in quotes on its right", n.Operator)
 	}
 	quoted := regexp.QuoteMeta(text.Value)
-	re, cost, err := e.compileRegexp(map[string]string{"matches": text.Value, "contains": quoted, "startsWith": "^" + quoted, "endsWith": quoted + "$"}[n.Operator])
+	re, cost, err := e.compileRegexp(map[string]string{
+		"matches":    text.Value,
+		"contains":   quoted,
+		"startsWith": "^" + quoted,
+		"endsWith":   quoted + "$",
+	}[n.Operator])
 	if err != nil {
 		return nil, fmt.Errorf("in %.80q: %w", text.Value, err)
 	}
@@ -168,16 +175,20 @@ func (e expression) operand(node ast.Node) (*field, error) {
 	case *ast.BinaryNode:
 		if calculate := arithmetic()[n.Operator]; calculate != nil {
 			sides, err := compileEach(e.query, []ast.Node{n.Left, n.Right}, e.operand)
-			return &field{numbers: true, values: single(func(h *Host) string {
-				result := calculate(e.numberOf(sides[0], h), e.numberOf(sides[1], h))
-				if math.IsNaN(result) || math.IsInf(result, 0) {
-					return ""
-				}
-				return strconv.FormatFloat(result, 'f', -1, 64)
-			})}, err
+			return &field{
+				numbers: true,
+				values: single(func(h *Host) string {
+					result := calculate(e.numberOf(sides[0], h), e.numberOf(sides[1], h))
+					if math.IsNaN(result) || math.IsInf(result, 0) {
+						return ""
+					}
+					return strconv.FormatFloat(result, 'f', -1, 64)
+				}),
+			}, err
 		}
 	}
-	return nil, fmt.Errorf("the part at %.40q is not supported: use keys, strings, numbers, lists, len(KEY) and + - * / %% **", e.from(node))
+	return nil, fmt.Errorf(
+		"the part at %.40q is not supported: use keys, strings, numbers, lists, len(KEY) and + - * / %% **", e.from(node))
 }
 
 func arithmetic() map[string]func(a, b float64) float64 {

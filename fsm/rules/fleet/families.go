@@ -154,8 +154,8 @@ func (q *query) someHostHas(family, path string) bool {
 	}))
 }
 
-// checkSpelling refuses a label or document that no host has if it looks like a typing error. Otherwise it only warns, since
-// -label.hold:yes must work while no host has the label.
+// checkSpelling refuses a label or document that no host has if it looks like a typing error. Otherwise it only warns,
+// since -label.hold:yes must work while no host has the label.
 func (q *query) checkSpelling(family, name string) error {
 	if !q.typed() || q.someHostHas(family, name) {
 		return nil

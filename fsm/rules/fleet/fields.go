@@ -42,7 +42,8 @@ const (
 // plainKeys returns the keys that take no name.
 func plainKeys() []string {
 	return []string{
-		keyState, keyEnvironment, keyApplication, keyName, keyID, keyAddress, keyOS, keyPlatform, keyDistribution, keyHostgroup, keyRole,
+		keyState, keyEnvironment, keyApplication, keyName, keyID, keyAddress, keyOS,
+		keyPlatform, keyDistribution, keyHostgroup, keyRole,
 		keyAgent, keyAgentVersion, keyDrift, keyReason, keyUpdates, keyReboot,
 	}
 }
@@ -249,8 +250,8 @@ func (q *query) objectField(key string) *field {
 	return f
 }
 
-// objectNames returns the names of the organization's objects of a type. Callers who may not list them get those that their hosts
-// show, if shown is not nil.
+// objectNames returns the names of the organization's objects of a type. Callers who may not list them get those that
+// their hosts show, if shown is not nil.
 func objectNames[T any, P interface {
 	*T
 	state.Row
@@ -290,7 +291,8 @@ func (q *query) agentWord(word string) (string, error) {
 	case agentNone:
 		return agentNone, nil
 	}
-	if !q.typed() || beginsWithDigit(strings.TrimPrefix(word, "v")) || slices.Contains(q.distinct(q.hostField(keyAgentVersion).values), word) {
+	if !q.typed() || beginsWithDigit(strings.TrimPrefix(word, "v")) ||
+		slices.Contains(q.distinct(q.hostField(keyAgentVersion).values), word) {
 		return word, nil
 	}
 	return "", unknown("agent state or version", word, []string{agentOnline, agentOffline, agentNone})

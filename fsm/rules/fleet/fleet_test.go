@@ -29,7 +29,9 @@ func must(t testing.TB, err error) {
 
 func seeded(t testing.TB, hosts int) *statetest.DB {
 	db := statetest.New(t, orchestrate.Tables()...)
-	must(t, db.Update(t.Context(), func(tx *state.Tx) error { return state.Put(tx, &model.OrganizationRow{ID: orgID, Name: "acme"}) }))
+	must(t, db.Update(t.Context(), func(tx *state.Tx) error {
+		return state.Put(tx, &model.OrganizationRow{ID: orgID, Name: "acme"})
+	}))
 	must(t, fleetseed.Seed(t.Context(), db, "acme", hosts))
 	return db
 }
@@ -70,16 +72,19 @@ func TestReporterReportsEachChangeOnceAcrossLeaders(t *testing.T) {
 	}
 	repair(t, db)
 	events := report(t, db, r)
-	if len(events) != 1 || events[0].Kind != "host.state" || events[0].Path != "/organizations/acme/environments/prod/hosts/web-00001.ams" {
+	if len(events) != 1 || events[0].Kind != "host.state" ||
+		events[0].Path != "/organizations/acme/environments/prod/hosts/web-00001.ams" {
 		t.Fatalf("a repair causes %+v", events)
 	}
-	if note := model.ParseEventNote(events[0].Note); note.Previous != model.StatusDrifted || note.Summary.Status != model.StatusInSync {
+	if note := model.ParseEventNote(events[0].Note); note.Previous != model.StatusDrifted ||
+		note.Summary.Status != model.StatusInSync {
 		t.Errorf("the event says %s", events[0].Note)
 	}
 	if events := report(t, db, fleet.NewReporter(db, &fleet.Index{})); len(events) != 0 {
 		t.Errorf("the next leader repeats %d events", len(events))
 	}
-	if drift, err := selected(t, &fleet.Index{}, db, fleetseed.Name(1)).Drift("", "", fleet.PageRequest{Limit: 1}); err != nil || drift.LastDrift == "" {
+	if drift, err := selected(t, &fleet.Index{}, db, fleetseed.Name(1)).Drift("", "",
+		fleet.PageRequest{Limit: 1}); err != nil || drift.LastDrift == "" {
 		t.Errorf("the time of the last drift is missing: %+v, %v", drift, err)
 	}
 }
@@ -135,13 +140,18 @@ func TestExpensiveRegularExpressionsAreRefusedAloneAndTogether(t *testing.T) {
 		`{name matches "(?i)` + strings.Repeat("[B-\U0001e942]", 120) + `"}`: "too large",
 		strings.Repeat(`{name matches "a{999}"} `, 30):                       "too large together",
 	} {
-		if _, err := new(fleet.Index).Get(db.Local(), orgID).Select(text, fleet.FullAccess()); err == nil || !strings.Contains(err.Error(), want) {
+		if _, err := new(fleet.Index).Get(db.Local(), orgID).Select(text, fleet.FullAccess()); err == nil ||
+			!strings.Contains(err.Error(), want) {
 			t.Errorf("%.40s: %v", text, err)
 		}
 	}
 	for n, want := range []model.Code{"", model.Invalid} {
 		err := db.Update(t.Context(), func(tx *state.Tx) error {
-			rule := model.Role{Name: fmt.Sprint("rule", n), Query: strings.Repeat(`{name matches "a{999}"} `, 15), Labels: model.Labels{"a": "b"}}
+			rule := model.Role{
+				Name:   fmt.Sprint("rule", n),
+				Query:  strings.Repeat(`{name matches "a{999}"} `, 15),
+				Labels: model.Labels{"a": "b"},
+			}
 			_, err := orchestrate.CreateRole(tx, orgID, rule)
 			must(t, err)
 			return new(fleet.Index).Get(tx, orgID).CheckRoles(tx, fleet.FullAccess())
@@ -166,7 +176,8 @@ func TestHistoryHasEveryQuarterOfAWeek(t *testing.T) {
 	}
 	after(0)
 	repair(t, db)
-	if points := after(30 * time.Minute); len(points) != 4 || points[1].States[model.StatusDrifted] != 1 || points[2].States[model.StatusInSync] != 3 {
+	if points := after(30 * time.Minute); len(points) != 4 || points[1].States[model.StatusDrifted] != 1 ||
+		points[2].States[model.StatusInSync] != 3 {
 		t.Errorf("after half an hour: %v", points)
 	}
 	if points := after(8 * 24 * time.Hour); len(points) != 7*24*4+1 {
@@ -201,7 +212,10 @@ func TestIndexReadsOnlyChangedHostsAgain(t *testing.T) {
 
 func FuzzSelect(f *testing.F) {
 	hosts := new(fleet.Index).Get(seeded(f, 4).Local(), orgID)
-	for _, text := range []string{"app:web -(env:prod or w*)", "package:openssl<3", `{"é" == name or -1.50 < fact.cpus / 0}`, "setting.port..", `label."a`, "{len(nil) in []}"} {
+	for _, text := range []string{
+		"app:web -(env:prod or w*)", "package:openssl<3", `{"é" == name or -1.50 < fact.cpus / 0}`,
+		"setting.port..", `label."a`, "{len(nil) in []}",
+	} {
 		f.Add(text)
 	}
 	f.Fuzz(func(t *testing.T, text string) {
@@ -213,7 +227,8 @@ func FuzzSelect(f *testing.F) {
 			}
 			return
 		}
-		if others, err := hosts.Select("-("+text+")", fleet.FullAccess()); err == nil && len(s.Hosts)+len(others.Hosts) != s.All {
+		if others, err := hosts.Select("-("+text+")", fleet.FullAccess()); err == nil &&
+			len(s.Hosts)+len(others.Hosts) != s.All {
 			t.Errorf("%d hosts match and %d do not, of %d", len(s.Hosts), len(others.Hosts), s.All)
 		}
 	})
@@ -238,7 +253,9 @@ func BenchmarkPage(b *testing.B) {
 			page("")
 		}
 	})
-	for _, text := range []string{"*", "web fra", "setting.port:80 fact.os:debian", "package.openssl<3.0.10", "{fact.cpus * 20 > setting.port}"} {
+	for _, text := range []string{
+		"*", "web fra", "setting.port:80 fact.os:debian", "package.openssl<3.0.10", "{fact.cpus * 20 > setting.port}",
+	} {
 		b.Run(text, func(b *testing.B) {
 			for b.Loop() {
 				page(text)

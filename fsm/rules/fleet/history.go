@@ -32,8 +32,8 @@ func (f *Fleet) counts() *model.HostCountsRow {
 	return row
 }
 
-// putSample stores a sample unless it equals the last one, and deletes those that the history no longer needs. It reports whether
-// the last sample then has these numbers.
+// putSample stores a sample unless it equals the last one, and deletes those that the history no longer needs. It
+// reports whether the last sample then has these numbers.
 func putSample(tx *state.Tx, sample *model.HostCountsRow) (bool, error) {
 	rows := state.List[model.HostCountsRow](tx, model.ObjectsOf(sample.OrgID))
 	last := &model.HostCountsRow{}
@@ -50,8 +50,8 @@ func putSample(tx *state.Tx, sample *model.HostCountsRow) (bool, error) {
 	return true, state.Put(tx, sample)
 }
 
-// History returns the numbers of hosts by status for each quarter of an hour since a time, and then the present ones. Callers from whom
-// hosts are hidden get the sums of the environments that they may read completely.
+// History returns the numbers of hosts by status for each quarter of an hour since a time, and then the present ones.
+// Callers from whom hosts are hidden get the sums of the environments that they may read completely.
 func (f *Fleet) History(since time.Time, access Access) []model.HostCounts {
 	partial := map[string]bool{}
 	for _, h := range f.hosts {
@@ -77,7 +77,8 @@ func (f *Fleet) History(since time.Time, access Access) []model.HostCounts {
 	var points []model.HostCounts
 	now := f.view.Now()
 	rows := state.List[model.HostCountsRow](f.view, model.ObjectsOf(f.orgID))
-	for t := now.Add(-historyKept).Truncate(sampleEvery).Add(sampleEvery); len(rows) > 0 && t.Before(now); t = t.Add(sampleEvery) {
+	for t := now.Add(-historyKept).Truncate(sampleEvery).Add(sampleEvery); len(rows) > 0 &&
+		t.Before(now); t = t.Add(sampleEvery) {
 		for len(rows) > 1 && !rows[1].Time.After(t) {
 			rows = rows[1:]
 		}

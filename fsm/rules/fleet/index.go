@@ -1,4 +1,5 @@
-// Package fleet answers questions about all hosts of an organization: it summarizes, selects, sorts and counts them. See DESIGN.md.
+// Package fleet answers questions about all hosts of an organization: it summarizes, selects, sorts and counts them.
+// See DESIGN.md.
 package fleet
 
 import (
@@ -45,8 +46,9 @@ type Fleet struct {
 	orgID string
 }
 
-// Get returns the hosts of an organization. It reads only those again that have changed since the last call. For a transaction, it
-// reads the state before it and causes no conflicts. A watched view watches the events of the organization.
+// Get returns the hosts of an organization. It reads only those again that have changed since the last call. For a
+// transaction, it reads the state before it and causes no conflicts. A watched view watches the events of the
+// organization.
 func (x *Index) Get(r state.Reader, orgID string) *Fleet {
 	view := state.Committed(r)
 	view.WatchEvents(orgID)
@@ -73,8 +75,8 @@ const (
 	warmEvery = 5 * time.Second
 )
 
-// KeepWarm refreshes the large organizations until ctx ends, so that no request finds an empty or very old cache. It also deletes the
-// caches of deleted organizations. local returns the state of this node.
+// KeepWarm refreshes the large organizations until ctx ends, so that no request finds an empty or very old cache. It
+// also deletes the caches of deleted organizations. local returns the state of this node.
 func (x *Index) KeepWarm(ctx context.Context, local func() *state.View) {
 	var events state.EventCursor
 	large := map[string]bool{}
@@ -86,7 +88,10 @@ func (x *Index) KeepWarm(ctx context.Context, local func() *state.View) {
 		}
 		// A node that has not got its keys yet cannot read rows. Requests report that.
 		view := local()
-		if state.DryRun(view, "").Try(func(*state.Tx) error { x.findLarge(view, &events, large); return nil }) != nil {
+		if state.DryRun(view, "").Try(func(*state.Tx) error {
+			x.findLarge(view, &events, large)
+			return nil
+		}) != nil {
 			events = state.EventCursor{}
 		}
 		for orgID := range large {
@@ -133,8 +138,8 @@ func (x *Index) cacheOf(orgID string) *cache {
 	return x.orgs[orgID]
 }
 
-// haltsIn returns a function that says whether the rollout with a key is halted. Thousands of hosts wait for a rollout, and each wave
-// writes it. They depend only on this.
+// haltsIn returns a function that says whether the rollout with a key is halted. Thousands of hosts wait for a rollout,
+// and each wave writes it. They depend only on this.
 func haltsIn(view *state.View) func(key string) model.RolloutState {
 	return memoize(func(key string) model.RolloutState {
 		if rollout, ok := state.Get[model.RolloutRow](view, key); ok {
@@ -151,7 +156,9 @@ func (h *Host) outdated(changed *state.Difference, halt func(string) model.Rollo
 
 // outdated reports whether a refresh could change the snapshot.
 func (s *snapshot) outdated(changed *state.Difference, halt func(string) model.RolloutState) bool {
-	return changed.Affects(s.members) || changed.Affects(s.shared) || slices.ContainsFunc(s.hosts, func(h *Host) bool { return h.outdated(changed, halt) })
+	return changed.Affects(s.members) || changed.Affects(s.shared) || slices.ContainsFunc(s.hosts, func(h *Host) bool {
+		return h.outdated(changed, halt)
+	})
 }
 
 // refresh replaces the snapshot by that of the view.
@@ -202,7 +209,9 @@ func (f *Fleet) refresh(known map[profile]*names) {
 
 // Host returns a host by its id, or nil.
 func (f *Fleet) Host(id string) *Host {
-	i, ok := slices.BinarySearchFunc(f.hosts, id, func(h *Host, id string) int { return strings.Compare(h.Summary.UUID, id) })
+	i, ok := slices.BinarySearchFunc(f.hosts, id, func(h *Host, id string) int {
+		return strings.Compare(h.Summary.UUID, id)
+	})
 	if !ok {
 		return nil
 	}

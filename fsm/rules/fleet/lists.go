@@ -20,8 +20,8 @@ const (
 	maxListBytes = 128 << 10
 )
 
-// HostList is the compiled selector of a setting with hosts. Like RoleMatcher it needs no index, so it sees the writes of a transaction. It
-// is not safe for concurrent use.
+// HostList is the compiled selector of a setting with hosts. Like RoleMatcher it needs no index, so it sees the writes
+// of a transaction. It is not safe for concurrent use.
 type HostList struct {
 	query   *query
 	tree    selector.Node
@@ -29,14 +29,18 @@ type HostList struct {
 	apps    bool // the selector reads the applications of hosts
 }
 
-// NewHostList compiles a selector. It returns an error if a machine could choose whether it matches, or an outage could change that.
+// NewHostList compiles a selector. It returns an error if a machine could choose whether it matches, or an outage could
+// change that.
 func NewHostList(r state.Reader, orgID, text string) (*HostList, error) {
 	tree, err := selector.Parse(text)
 	if err != nil {
 		return nil, err
 	}
 	var keys []string
-	l := &HostList{tree: tree, query: &query{own: r, shared: r, orgID: orgID, access: FullAccess(), work: maxWork, keys: &keys, bySelector: true}}
+	l := &HostList{
+		tree:  tree,
+		query: &query{own: r, shared: r, orgID: orgID, access: FullAccess(), work: maxWork, keys: &keys, bySelector: true},
+	}
 	if l.matches, err = l.query.compile(tree); err != nil {
 		return nil, err
 	}
@@ -44,11 +48,13 @@ func NewHostList(r state.Reader, orgID, text string) (*HostList, error) {
 	for _, key := range keys {
 		switch {
 		case given[key] != "":
-			return nil, fmt.Errorf("a list of hosts cannot select by %s, which the role %q gives: repeat the terms of that role", key, given[key])
+			return nil, fmt.Errorf("a list of hosts cannot select by %s, which the role %q gives: repeat the terms of that role",
+				key, given[key])
 		case key == keyApplication:
 			l.apps = true
 		case key != keyRole && !isTrusted(key):
-			return nil, fmt.Errorf("a list of hosts cannot select by %s, also not through a role, since a machine or an outage could change the list: "+
+			return nil, fmt.Errorf("a list of hosts cannot select by %s, also not through a role, "+
+				"since a machine or an outage could change the list: "+
 				"only env:, label.KEY:, role: and app: are allowed", key)
 		}
 	}
@@ -58,7 +64,8 @@ func NewHostList(r state.Reader, orgID, text string) (*HostList, error) {
 	for _, role := range NewRoleMatcher(r, orgID).Roles {
 		for _, id := range role.AppIDs {
 			if name := lookup.ApplicationName(r, id); role.Untrusted != "" && l.MayRead(name) {
-				return nil, fmt.Errorf("a list of hosts cannot select by the application %q, since the role %q gives it by %s, which a machine can choose: "+
+				return nil, fmt.Errorf("a list of hosts cannot select by the application %q, since the role %q gives it by %s, "+
+					"which a machine can choose: "+
 					"select by label.KEY: instead", name, role.Name, role.Untrusted)
 			}
 		}
@@ -81,7 +88,15 @@ func (l *HostList) mayName(node selector.Node, app string) bool {
 		return inner(node.Node)
 	}
 	var keys []string
-	q := &query{own: l.query.own, shared: l.query.shared, orgID: l.query.orgID, access: FullAccess(), work: maxRoleWork, keys: &keys, bySelector: true}
+	q := &query{
+		own:        l.query.own,
+		shared:     l.query.shared,
+		orgID:      l.query.orgID,
+		access:     FullAccess(),
+		work:       maxRoleWork,
+		keys:       &keys,
+		bySelector: true,
+	}
 	matches, err := q.compile(node)
 	if term, ok := node.(selector.Term); err != nil || !ok || canonicalKey(term.Key) != keyApplication {
 		return err != nil || slices.Contains(keys, keyApplication)
@@ -101,7 +116,10 @@ func (l *HostList) Hosts() ([]model.ListedHost, error) {
 	appName := memoize(func(id string) string { return lookup.ApplicationName(r, id) })
 	for _, env := range lookup.All[model.EnvironmentRow](r, l.query.orgID) {
 		for _, row := range state.List[model.HostRow](r, model.ObjectsOf(env.ID)) {
-			h := &Host{record: &record{Row: row, base: model.HostSummary{UUID: row.ID, Name: row.Name, Environment: env.Name, Labels: row.Labels}}}
+			h := &Host{record: &record{
+				Row:  row,
+				base: model.HostSummary{UUID: row.ID, Name: row.Name, Environment: env.Name, Labels: row.Labels},
+			}}
 			h.Summary = h.base
 			if l.apps {
 				for _, ctx := range state.List[model.ContextRow](r, model.ContextsOf(row.ID)) {
@@ -130,13 +148,15 @@ func (l *HostList) Hosts() ([]model.ListedHost, error) {
 	return all, nil
 }
 
-// isIP reports whether what a machine has reported is an address. Anything else could add lines to the files of other hosts.
+// isIP reports whether what a machine has reported is an address. Anything else could add lines to the files of other
+// hosts.
 func isIP(text string) bool {
 	address, err := netip.ParseAddr(text)
 	return err == nil && address.Zone() == ""
 }
 
-// ListedEnvironments returns the only environments whose hosts a selector can match, or nil if it does not name them in a term of its own.
+// ListedEnvironments returns the only environments whose hosts a selector can match, or nil if it does not name them in
+// a term of its own.
 func ListedEnvironments(r state.Reader, orgID, text string) (all []*model.EnvironmentRow) {
 	tree, _ := selector.Parse(text) // one with a mistake names none
 	nodes, ok := tree.(selector.And)
@@ -145,7 +165,8 @@ func ListedEnvironments(r state.Reader, orgID, text string) (all []*model.Enviro
 	}
 	for _, node := range nodes {
 		term, ok := node.(selector.Term)
-		if !ok || canonicalKey(term.Key) != keyEnvironment || term.Operator != selector.Equal || slices.ContainsFunc(term.Values, func(v selector.Value) bool { return v.Pattern }) {
+		if !ok || canonicalKey(term.Key) != keyEnvironment || term.Operator != selector.Equal ||
+			slices.ContainsFunc(term.Values, func(v selector.Value) bool { return v.Pattern }) {
 			continue
 		}
 		matches, err := (&query{own: r, shared: r, orgID: orgID, access: FullAccess(), work: maxWork}).compile(term)

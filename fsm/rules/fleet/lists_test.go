@@ -25,7 +25,13 @@ func TestFleetListsAreSortedPagedAndCounted(t *testing.T) {
 		f.Must(err)
 		return string(lastDigits(hosts)), next
 	}
-	for sort, want := range map[string]string{"": "2137604589", "-address": "9876543210", "name": "3726014589", "-drift": "1372604589", "fact.cpus": "3609714258"} {
+	for sort, want := range map[string]string{
+		"":          "2137604589",
+		"-address":  "9876543210",
+		"name":      "3726014589",
+		"-drift":    "1372604589",
+		"fact.cpus": "3609714258",
+	} {
 		got, next := page(fleet.PageRequest{Sort: sort, Limit: 3})
 		for next != "" {
 			var more string
@@ -38,7 +44,8 @@ func TestFleetListsAreSortedPagedAndCounted(t *testing.T) {
 	}
 	s := f.selection("app:web env:prod")
 	facets := s.Facets()
-	const counts = "4 10 [{prod 4 environment:prod} {staging 2 environment:staging}] [{drifted 1 state:drifted} {in-sync 3 state:in-sync}]"
+	const counts = "4 10 [{prod 4 environment:prod} {staging 2 environment:staging}] [{drifted 1 state:drifted} " +
+		"{in-sync 3 state:in-sync}]"
 	if got := fmt.Sprint(len(s.Hosts), s.All, facets["environment"], facets["state"]); got != counts {
 		t.Errorf("the counts are %s", got)
 	}
@@ -51,7 +58,9 @@ func TestFleetListsAreSortedPagedAndCounted(t *testing.T) {
 			t.Errorf("%s does not select the %d hosts of its group", g.Query, g.Count)
 		}
 	}
-	if want := []string{"", "/etc/site.conf drifted", "Apply service nginx failed", "agent offline"}; !slices.Equal(reasons, want) {
+	if want := []string{
+		"", "/etc/site.conf drifted", "Apply service nginx failed", "agent offline",
+	}; !slices.Equal(reasons, want) {
 		t.Errorf("the reasons are %q", reasons)
 	}
 }
@@ -97,7 +106,9 @@ func (f *seededFleet) checkCache(after string, view *state.View) {
 	f.T.Helper()
 	fresh, _ := new(fleet.Index).Get(view, f.Org).Select("", fleet.FullAccess())
 	got, _ := f.index.Get(view, f.Org).Select("", fleet.FullAccess())
-	if !slices.EqualFunc(got.Hosts, fresh.Hosts, func(a, b *fleet.Host) bool { return reflect.DeepEqual(a.Summary, b.Summary) }) {
+	if !slices.EqualFunc(got.Hosts, fresh.Hosts, func(a, b *fleet.Host) bool {
+		return reflect.DeepEqual(a.Summary, b.Summary)
+	}) {
 		f.T.Fatalf("the cache is stale after %s", after)
 	}
 	for _, h := range got.Hosts {
@@ -133,7 +144,9 @@ func TestFleetCacheFollowsWrites(t *testing.T) {
 		return rulestest.Err(orchestrate.CreateHost(tx, f.Org, prod.ID, model.Host{Name: "new"}))
 	})
 	write("a move", atOnce, f.UpdateHost(f.host(0).ID, `{"environment": "staging"}`))
-	write("deleting drift", atOnce, func(tx *state.Tx) error { return agents.DeleteComplianceErrors(tx, f.Org, drifted.ID) })
+	write("deleting drift", atOnce, func(tx *state.Tx) error {
+		return agents.DeleteComplianceErrors(tx, f.Org, drifted.ID)
+	})
 	write("an installation", atOnce, f.Install(f.host(2).ID, "web"))
 	added := f.selection("name:new").Hosts[0].Row
 	write("deleting a host", atOnce, func(tx *state.Tx) error { return orchestrate.DeleteHost(tx, f.Org, added.ID) })
@@ -141,7 +154,8 @@ func TestFleetCacheFollowsWrites(t *testing.T) {
 	db, err := lookup.ByName[model.ApplicationRow](first, f.Org, "db")
 	f.Must(err)
 	write("renaming an application", atOnce, func(tx *state.Tx) error {
-		return rulestest.Err(orchestrate.UpdateApplication(tx, f.Org, db.ID, []byte(`{"name": "sql"}`), orchestrate.Trigger{Handlers: true}))
+		return rulestest.Err(orchestrate.UpdateApplication(tx, f.Org, db.ID,
+			[]byte(`{"name": "sql"}`), orchestrate.Trigger{Handlers: true}))
 	})
 	write("renaming an environment", atOnce, f.renameEnvironment("staging", "test"))
 	if deferred == 0 {

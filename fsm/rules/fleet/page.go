@@ -24,9 +24,10 @@ type placed[T any] struct {
 	item            T
 }
 
-// page sorts items and returns the requested ones. If more follow, next is the position after them. It holds the values of the last
-// item, so items that come and go do not shift the others, and a sketch of all items up to there. So an item that moves across the
-// position is still returned once: at the start of the next page, or not again. exact is false if too many have moved for that.
+// page sorts items and returns the requested ones. If more follow, next is the position after them. It holds the values
+// of the last item, so items that come and go do not shift the others, and a sketch of all items up to there. So an
+// item that moves across the position is still returned once: at the start of the next page, or not again. exact is
+// false if too many have moved for that.
 func page[T any](all []placed[T], req PageRequest) (items []T, next string, exact bool) {
 	sign := 1
 	if strings.HasPrefix(req.Sort, "-") {
@@ -64,9 +65,12 @@ func page[T any](all []placed[T], req PageRequest) (items []T, next string, exac
 	return items, next, exact
 }
 
-// remaining returns the items that are not in the sketch of those returned before, and the sketch of the others. passed reports
-// whether an item is at or before the position. If the sketch cannot say, exact is false and passed alone decides.
-func remaining[T any](all []placed[T], returned sketch, passed func(placed[T]) bool) (rest []placed[T], others sketch, exact bool) {
+// remaining returns the items that are not in the sketch of those returned before, and the sketch of the others. passed
+// reports whether an item is at or before the position. If the sketch cannot say, exact is false and passed alone
+// decides.
+func remaining[T any](
+	all []placed[T], returned sketch, passed func(placed[T]) bool,
+) (rest []placed[T], others sketch, exact bool) {
 	for _, p := range all {
 		if passed(p) {
 			returned.toggle(tagOf(p.id))
@@ -106,8 +110,8 @@ func smallest[T any](items []T, n int, compare func(a, b T) int) []T {
 	return kept[:min(n, len(kept))]
 }
 
-// Page returns a page of the hosts, by default the most urgent first. Hosts with equal values are sorted by name and environment.
-// It may add to s.Warnings. Error: Invalid.
+// Page returns a page of the hosts, by default the most urgent first. Hosts with equal values are sorted by name and
+// environment. It may add to s.Warnings. Error: Invalid.
 func (s *Selection) Page(req PageRequest) (hosts []*Host, next string, err error) {
 	value, err := s.sortValue(cmp.Or(strings.TrimPrefix(req.Sort, "-"), keyState))
 	if err != nil {
@@ -174,7 +178,8 @@ func sortableNumber(n float64) string {
 	return fmt.Sprintf("%017x", math.Float64bits(n)|1<<63)
 }
 
-// sortableText puts the length before each run of digits, so that 10.0.0.9 sorts before 10.0.0.10. The result has no NUL bytes.
+// sortableText puts the length before each run of digits, so that 10.0.0.9 sorts before 10.0.0.10. The result has no
+// NUL bytes.
 func sortableText(text string) string {
 	// length is the index of that of the current run
 	out := make([]byte, 0, 64)

@@ -9,7 +9,8 @@ import (
 	"github.com/muster-hq/muster/fsm/state"
 )
 
-// deferred is a write whose changes are still being planned. It changes the state of many hosts without writing their rows.
+// deferred is a write whose changes are still being planned. It changes the state of many hosts without writing their
+// rows.
 type deferred struct {
 	scope     *plan.Scope
 	owners    map[string]bool  // ids of the owners of the settings that it affects
@@ -26,7 +27,8 @@ func readDeferred(r state.Reader, orgID string) (all []deferred) {
 
 // concerns reports whether the write may affect an idle host. It reads the rows of only one host of each profile.
 func (d deferred) concerns(rec *record) bool {
-	if d.owners[rec.Row.ID] || slices.ContainsFunc(rec.contexts, func(c *model.ContextRow) bool { return d.owners[c.ID] }) {
+	if d.owners[rec.Row.ID] ||
+		slices.ContainsFunc(rec.contexts, func(c *model.ContextRow) bool { return d.owners[c.ID] }) {
 		return d.scope.Concerns(rec.Row.ID, false)
 	}
 	concerns, known := d.byProfile[rec.profile]
@@ -55,7 +57,8 @@ func (h *Host) addAwaited() {
 	h.awaited.AddTo(&doc)
 	s.State = doc.State
 	s.Sync = doc.Sync
-	if h.awaited.Changes || (h.awaited.Comparison && (s.Status == model.StatusInSync || s.Status == model.StatusNotApplied)) {
+	if h.awaited.Changes ||
+		(h.awaited.Comparison && (s.Status == model.StatusInSync || s.Status == model.StatusNotApplied)) {
 		s.Status = model.StatusUpdating
 		s.Reason = doc.Reason
 		s.Since = ""

@@ -63,7 +63,8 @@ func (q *query) spend(bytes int) bool {
 
 func (q *query) checkWork() error {
 	if q.work < 0 {
-		return model.Errorf(model.Invalid, "q: this takes too much work: put a term like app:NAME first, or use fewer patterns and documents")
+		return model.Errorf(model.Invalid,
+			"q: this takes too much work: put a term like app:NAME first, or use fewer patterns and documents")
 	}
 	return nil
 }
@@ -184,7 +185,8 @@ func (q *query) word(v selector.Value) (predicate, error) {
 	id := strings.ToUpper(v.Text)
 	contains := func(text string) bool { return q.spend(len(text)) && strings.Contains(strings.ToLower(text), word) }
 	return func(h *Host) bool {
-		return contains(h.Summary.Name) || slices.ContainsFunc(h.addresses, contains) || (len(id) >= shortestIDHit && strings.Contains(h.Summary.UUID, id))
+		return contains(h.Summary.Name) || slices.ContainsFunc(h.addresses, contains) ||
+			(len(id) >= shortestIDHit && strings.Contains(h.Summary.UUID, id))
 	}, nil
 }
 

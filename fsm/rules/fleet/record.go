@@ -62,8 +62,14 @@ type profile struct {
 func readRecord(r state.Reader, id string) *record {
 	row, _ := state.Get[model.HostRow](r, id)
 	rec := &record{
-		Row:       row,
-		base:      model.HostSummary{UUID: id, Name: row.Name, Description: shorten(row.Description), Labels: row.Labels, Agent: agentNone},
+		Row: row,
+		base: model.HostSummary{
+			UUID:        id,
+			Name:        row.Name,
+			Description: shorten(row.Description),
+			Labels:      row.Labels,
+			Agent:       agentNone,
+		},
 		contexts:  state.List[model.ContextRow](r, model.ContextsOf(id)),
 		settings:  state.List[model.SettingRow](r, model.SettingsOf(id)),
 		drift:     document.UnwaivedDrift(r, id),
@@ -80,9 +86,10 @@ func readRecord(r state.Reader, id string) *record {
 	}
 	slices.Sort(applications)
 	rec.profile = profile{
-		environment: row.EnvID(), applications: strings.Join(applications, " "),
-		hostgroups: strings.Join(state.Keys[model.HostgroupRow](r, model.HostgroupsOfHost(id)), " "),
-		roles:      strings.Join(lookup.Membership(r, id).Roles, " "),
+		environment:  row.EnvID(),
+		applications: strings.Join(applications, " "),
+		hostgroups:   strings.Join(state.Keys[model.HostgroupRow](r, model.HostgroupsOfHost(id)), " "),
+		roles:        strings.Join(lookup.Membership(r, id).Roles, " "),
 	}
 	if c, ok := state.Find[model.PlatformContextRow](r, model.AttachedTo(id)); ok {
 		rec.profile.platform = c.OfID
@@ -158,7 +165,12 @@ func (rec *record) readLastChange(r state.Reader) {
 	if c == nil {
 		return
 	}
-	last := &model.LastChange{OrderNum: c.OrderNum, Description: shorten(c.Description), Time: model.FormatTime(c.Created), Actor: c.Actor}
+	last := &model.LastChange{
+		OrderNum:    c.OrderNum,
+		Description: shorten(c.Description),
+		Time:        model.FormatTime(c.Created),
+		Actor:       c.Actor,
+	}
 	switch {
 	case c.Done && c.Failed():
 		last.Result = "failed"

@@ -28,9 +28,9 @@ type Store interface {
 	Update(ctx context.Context, fn func(tx *state.Tx) error) error
 }
 
-// Reporter turns changes of the summaries of hosts into events, and samples the numbers of hosts. What it has reported is in rows, so
-// the next leader continues without gaps or repeats. Each organization is reported in a goroutine, so none waits for a slow one. It is not
-// safe for concurrent use.
+// Reporter turns changes of the summaries of hosts into events, and samples the numbers of hosts. What it has reported
+// is in rows, so the next leader continues without gaps or repeats. Each organization is reported in a goroutine, so
+// none waits for a slow one. It is not safe for concurrent use.
 type Reporter struct {
 	store   Store
 	index   *Index
@@ -66,7 +66,13 @@ type outcome struct {
 
 // NewReporter returns a Reporter for one term of leadership.
 func NewReporter(store Store, index *Index) *Reporter {
-	return &Reporter{store: store, index: index, orgs: map[string]*progress{}, active: map[string]*progress{}, slots: make(chan struct{}, reportsAtOnce)}
+	return &Reporter{
+		store:  store,
+		index:  index,
+		orgs:   map[string]*progress{},
+		active: map[string]*progress{},
+		slots:  make(chan struct{}, reportsAtOnce),
+	}
 }
 
 // Run reports until ctx ends or the store fails.
@@ -98,8 +104,8 @@ func (r *Reporter) Run(ctx context.Context) error {
 	}
 }
 
-// Step makes at most one commit of events for each organization, without pauses. It waits for all, and reports whether another step is
-// needed even without a new event.
+// Step makes at most one commit of events for each organization, without pauses. It waits for all, and reports whether
+// another step is needed even without a new event.
 func (r *Reporter) Step(ctx context.Context, view *state.View) (more bool, err error) {
 	r.start(ctx, view, time.Now().Add(maxRest))
 	r.running.Wait()
@@ -164,7 +170,9 @@ func (r *Reporter) collect() error {
 }
 
 // report makes at most one commit of events for an organization.
-func (r *Reporter) report(ctx context.Context, view *state.View, orgID string, reported []*Host, sampleDue bool) (o outcome, err error) {
+func (r *Reporter) report(
+	ctx context.Context, view *state.View, orgID string, reported []*Host, sampleDue bool,
+) (o outcome, err error) {
 	if err := ctx.Err(); err != nil {
 		return o, err
 	}
@@ -173,14 +181,22 @@ func (r *Reporter) report(ctx context.Context, view *state.View, orgID string, r
 	rows, done, left := unreported(f, reported)
 	// The progress of deferred plans changes summaries without events.
 	planning := len(state.Keys[model.DeferredPlan](view, model.DeferredPlansOf(orgID))) > 0
-	o = outcome{last: f.snapshot, hosts: done, more: left || planning, rested: time.Now().Add(min(restFactor*time.Since(start), maxRest))}
+	o = outcome{
+		last:   f.snapshot,
+		hosts:  done,
+		more:   left || planning,
+		rested: time.Now().Add(min(restFactor*time.Since(start), maxRest)),
+	}
 	if len(rows) > 0 {
 		err = r.store.Update(ctx, func(tx *state.Tx) error { return putReports(tx, rows) })
 	}
 	if sampleDue && err == nil {
 		sample := f.counts()
 		sample.Time = view.Now().Truncate(sampleEvery)
-		err = r.store.Update(ctx, func(tx *state.Tx) (err error) { o.sampled, err = putSample(tx, sample); return err })
+		err = r.store.Update(ctx, func(tx *state.Tx) (err error) {
+			o.sampled, err = putSample(tx, sample)
+			return err
+		})
 	}
 	return o, err
 }
@@ -197,8 +213,8 @@ func (r *Reporter) markPending(orgID string, sampleDue bool) {
 	r.active[orgID] = p
 }
 
-// findPending notes the organizations that have had events since the last step. From time to time it also notes those that have
-// changed without an event, and those that need a sample. The others cause no work.
+// findPending notes the organizations that have had events since the last step. From time to time it also notes those
+// that have changed without an event, and those that need a sample. The others cause no work.
 func (r *Reporter) findPending(view *state.View) {
 	sampleDue := view.Now().Truncate(sampleEvery).After(r.swept)
 	sweep := sampleDue || view.Now().Sub(r.swept) >= sweepEvery
@@ -220,7 +236,8 @@ func (r *Reporter) findPending(view *state.View) {
 	changed := view.DifferenceFrom(r.sweptAt)
 	halt := haltsIn(view)
 	for orgID, p := range r.orgs {
-		if r.active[orgID] != nil || (sampleDue && !p.sampled) || (view.Position() != r.sweptAt && p.last.outdated(changed, halt)) {
+		if r.active[orgID] != nil || (sampleDue && !p.sampled) ||
+			(view.Position() != r.sweptAt && p.last.outdated(changed, halt)) {
 			r.markPending(orgID, sampleDue)
 		}
 	}
@@ -262,7 +279,12 @@ func report(r state.Reader, h *Host) *model.HostStateRow {
 	summary := h.Summary
 	text := model.ToJSON(summary)
 	row := &model.HostStateRow{
-		OrgID: h.Row.OrgID, HostID: h.Row.ID, Status: summary.Status, Digest: state.Digest(text), Drifted: summary.Drift > 0, LastDrift: old.LastDrift,
+		OrgID:     h.Row.OrgID,
+		HostID:    h.Row.ID,
+		Status:    summary.Status,
+		Digest:    state.Digest(text),
+		Drifted:   summary.Drift > 0,
+		LastDrift: old.LastDrift,
 	}
 	if row.Digest == old.Digest {
 		return nil
@@ -274,7 +296,12 @@ func report(r state.Reader, h *Host) *model.HostStateRow {
 		summary.Applications = []string{}
 		summary.Labels = nil
 	}
-	row.Note = string(model.ToJSON(model.EventNote{Environment: summary.Environment, Host: summary.Name, Summary: &summary, Previous: old.Status}))
+	row.Note = string(model.ToJSON(model.EventNote{
+		Environment: summary.Environment,
+		Host:        summary.Name,
+		Summary:     &summary,
+		Previous:    old.Status,
+	}))
 	return row
 }
 

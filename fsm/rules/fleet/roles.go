@@ -28,8 +28,8 @@ const (
 	Unsure // the role reads something that the host has not reported, or its selector is broken
 )
 
-// RoleMatcher matches single hosts against the roles that give applications or settings. It needs no index, so it sees the writes of a
-// transaction. It is not safe for concurrent use.
+// RoleMatcher matches single hosts against the roles that give applications or settings. It needs no index, so it sees
+// the writes of a transaction. It is not safe for concurrent use.
 type RoleMatcher struct {
 	Roles   []AssignedRole // by name
 	query   *query
@@ -152,10 +152,12 @@ func isTrusted(key string) bool { return key == keyEnvironment || strings.HasPre
 func checkAssignable(key string, given map[string]string) error {
 	switch {
 	case given[key] != "":
-		return fmt.Errorf("a role that gives applications or settings cannot select by %s, which the role %q gives: repeat the terms of that role", key, given[key])
+		return fmt.Errorf("a role that gives applications or settings cannot select by %s, which the role %q gives: "+
+			"repeat the terms of that role", key, given[key])
 	case isTrusted(key), slices.Contains([]string{keyName, keyID, keyAddress, keyOS}, key):
 	case !strings.HasPrefix(key, keyFact+".") || key == keyFact+".uptime":
-		return fmt.Errorf("a role that gives applications or settings cannot select by %s: only name:, env:, label.KEY: and fact.NAME: are allowed", key)
+		return fmt.Errorf("a role that gives applications or settings cannot select by %s: only name:, env:, label.KEY: "+
+			"and fact.NAME: are allowed", key)
 	}
 	return nil
 }

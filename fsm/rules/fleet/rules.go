@@ -32,7 +32,9 @@ type rule struct {
 
 // HasRules reports whether an organization has label rules.
 func HasRules(r state.Reader, orgID string) bool {
-	return slices.ContainsFunc(state.List[model.RoleRow](r, model.ObjectsOf(orgID)), func(s *model.RoleRow) bool { return len(s.Labels) > 0 })
+	return slices.ContainsFunc(state.List[model.RoleRow](r, model.ObjectsOf(orgID)), func(s *model.RoleRow) bool {
+		return len(s.Labels) > 0
+	})
 }
 
 func readRules(own, shared state.Reader, orgID string) *rules {
@@ -63,8 +65,8 @@ func errRuleLabels() error {
 	return fmt.Errorf("all rules together may give at most %d labels", maxRuleLabels)
 }
 
-// labels returns the labels that the rules add to those of a host. The first rule wins. unsure are the keys of rules that read
-// something that the host has not reported. skipped reports that the rules took too much work.
+// labels returns the labels that the rules add to those of a host. The first rule wins. unsure are the keys of rules
+// that read something that the host has not reported. skipped reports that the rules took too much work.
 func (r *rules) labels(h *Host) (labels model.Labels, unsure []string, skipped bool) {
 	r.query.work = maxRuleWork
 	for _, rule := range r.list {
@@ -90,13 +92,16 @@ func (r *rules) labels(h *Host) (labels model.Labels, unsure []string, skipped b
 			delete(labels, key)
 		}
 	}
-	unsure = slices.DeleteFunc(unsure, func(key string) bool { _, own := h.base.Labels[key]; return own })
+	unsure = slices.DeleteFunc(unsure, func(key string) bool {
+		_, own := h.base.Labels[key]
+		return own
+	})
 	slices.Sort(unsure)
 	return labels, slices.Compact(unsure), false
 }
 
-// CheckRoles checks the roles that a transaction writes, for their author. It returns Invalid for a bad one, and Conflict if
-// another one would no longer work.
+// CheckRoles checks the roles that a transaction writes, for their author. It returns Invalid for a bad one, and
+// Conflict if another one would no longer work.
 func (f *Fleet) CheckRoles(tx *state.Tx, access Access) error {
 	compile := func(r state.Reader, row *model.RoleRow) error {
 		_, err := (&query{own: f.view, shared: r, orgID: f.orgID, access: access, work: maxWork}).saved(row)
@@ -120,7 +125,8 @@ func (f *Fleet) CheckRoles(tx *state.Tx, access Access) error {
 		case err != nil && written:
 			return model.Errorf(model.Invalid, "q: %v", err)
 		case err != nil && compile(f.view, old) == nil:
-			broken = model.Errorf(model.Conflict, "the role %q uses this one and would no longer work: change it first", row.Name)
+			broken = model.Errorf(model.Conflict, "the role %q uses this one and would no longer work: change it first",
+				row.Name)
 		}
 	}
 	if labels > maxRuleLabels {

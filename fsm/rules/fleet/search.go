@@ -26,9 +26,12 @@ type search struct {
 	found []placed[*model.SearchResult]
 }
 
-// Search returns a page of the readable objects whose name, description, address or id contains all words of a string, and their
-// total. Equal names come first, then names that begin with the text. It never looks at values or contents. Error: Invalid.
-func (f *Fleet) Search(text string, access Access, req PageRequest) (results []*model.SearchResult, total int, next string, err error) {
+// Search returns a page of the readable objects whose name, description, address or id contains all words of a string,
+// and their total. Equal names come first, then names that begin with the text. It never looks at values or contents.
+// Error: Invalid.
+func (f *Fleet) Search(
+	text string, access Access, req PageRequest,
+) (results []*model.SearchResult, total int, next string, err error) {
 	s := &search{query: f.newQuery(access), words: strings.Fields(strings.ToLower(text))}
 	if len(s.words) > maxSearchWords {
 		return nil, 0, "", model.Errorf(model.Invalid, "q: give at most %d words", maxSearchWords)
@@ -59,7 +62,9 @@ func (f *Fleet) Search(text string, access Access, req PageRequest) (results []*
 
 func (s *search) matches(id string, texts ...string) bool {
 	for _, word := range s.words {
-		inText := slices.ContainsFunc(texts, func(text string) bool { return s.spend(len(text)) && strings.Contains(strings.ToLower(text), word) })
+		inText := slices.ContainsFunc(texts, func(text string) bool {
+			return s.spend(len(text)) && strings.Contains(strings.ToLower(text), word)
+		})
 		if !inText && (len(word) < shortestIDHit || !strings.Contains(strings.ToLower(id), word)) {
 			return false
 		}
@@ -104,12 +109,22 @@ func (s *search) addObject(row state.Row) {
 	}
 	for _, file := range *templated.FileList() {
 		if s.matches("", file.Name, file.Path) {
-			s.add(model.SearchResult{Type: "file", Name: file.Name, Path: path + "/files/" + url.PathEscape(file.Name), Detail: object.Name})
+			s.add(model.SearchResult{
+				Type:   "file",
+				Name:   file.Name,
+				Path:   path + "/files/" + url.PathEscape(file.Name),
+				Detail: object.Name,
+			})
 		}
 	}
 	for _, p := range *templated.ParameterList() {
 		if s.matches("", p.Key, p.Name) {
-			s.add(model.SearchResult{Type: "parameter", Name: p.Key, Path: path + "/parameters/" + url.PathEscape(p.Name), Detail: object.Name})
+			s.add(model.SearchResult{
+				Type:   "parameter",
+				Name:   p.Key,
+				Path:   path + "/parameters/" + url.PathEscape(p.Name),
+				Detail: object.Name,
+			})
 		}
 	}
 }
@@ -158,7 +173,9 @@ func (f *Fleet) Suggest(text string, access Access) []model.Suggestion {
 			all = append(all, model.Suggestion{Value: before + model.QuoteWord(word) + suffix, Count: count})
 		}
 	}
-	slices.SortFunc(all, func(a, b model.Suggestion) int { return cmp.Or(b.Count-a.Count, strings.Compare(a.Value, b.Value)) })
+	slices.SortFunc(all, func(a, b model.Suggestion) int {
+		return cmp.Or(b.Count-a.Count, strings.Compare(a.Value, b.Value))
+	})
 	return all[:min(len(all), maxSuggestions)]
 }
 

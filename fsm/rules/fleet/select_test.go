@@ -90,24 +90,40 @@ func TestFleetSelectorsMatchHosts(t *testing.T) {
 	f.putDocument(7, "facts", `{"os": "rocky", "osFamily": "redhat", "osVersion": "9.10", "ip6.eth0": "fd00::7"}`)
 	id := f.host(8).ID
 	f.expect(map[string]string{
-		"": "0123456789", "*": "0123456789", "web*": "014589", "eb*": "", "WEB fra": "09", "-web": "2367", "10.0.0.3": "2", "fd00::7": "7",
-		strings.ToLower(id[4:20]): "8", "id:" + id: "8", "name:db-00002.lon,db-00006.fra": "26", `name:"db*"`: "", "address:10.0.0.0/30": "012",
-		"app:web env:prod -state:ready": "1", "state:failed,drifted": "12", "state:ERROR": "12", "state:offline": "3", "state:IN_SYNC app:db": "6",
+		"": "0123456789", "*": "0123456789", "web*": "014589", "eb*": "", "WEB fra": "09",
+		"-web": "2367", "10.0.0.3": "2", "fd00::7": "7",
+		strings.ToLower(id[4:20]): "8", "id:" + id: "8", "name:db-00002.lon,db-00006.fra": "26",
+		`name:"db*"`: "", "address:10.0.0.0/30": "012",
+		"app:web env:prod -state:ready": "1", "state:failed,drifted": "12", "state:ERROR": "12",
+		"state:offline": "3", "state:IN_SYNC app:db": "6",
 		"environment:Staging": "49", "env!=prod": "49", "app:db or app:web env:staging": "2469", "-(app:web or app:db)": "37",
-		"agent:offline": "3", "agent.version>1.9 app:db": "26", "os:rocky": "7", `os:"debian 13"`: "1359", "drift:site.conf": "1", "drift>0": "1",
+		"agent:offline": "3", "agent.version>1.9 app:db": "26", "os:rocky": "7",
+		`os:"debian 13"`: "1359", "drift:site.conf": "1", "drift>0": "1",
 		"label.tier:db": "26", "label:tier=db": "26", "-label.hold:yes app:db": "26", "-label:tier": "",
 		"fact.operatingsystem:rocky": "7", "fact.cpus>=8": "258", "fact.osVersion>9.9 os:rocky": "7",
-		"-package:openssl": "7", "package:libc-*": "67", "package:openssl<3.0.2": "01", "package.openssl>3.0.9": "6", "package.openssl:3.0.4": "4",
+		"-package:openssl": "7", "package:libc-*": "67", "package:openssl<3.0.2": "01",
+		"package.openssl>3.0.9": "6", "package.openssl:3.0.4": "4",
 		"package.openssl>0:4": "6", "package.libc-bin<2.1": "7", // letters are older than digits only for rpm
 		"document:facter": "5", "document.facter.os.family:debian": "5", "document.facter.disks.size>99": "5",
-		"{fact.cpus * 20 > setting.port}": "258", `{name matches "^db-0{4}2" or "cache" in app}`: "237", "{4 < fact.cpus}": "258",
-		`{app not in ["web", "db"]}`: "37", `{package["libc-bin"] != nil}`: "67", "{fact.osVersion == 9.10}": "7", "{len(package) == 2}": "6",
+		"{fact.cpus * 20 > setting.port}":              "258",
+		`{name matches "^db-0{4}2" or "cache" in app}`: "237", "{4 < fact.cpus}": "258",
+		`{app not in ["web", "db"]}`: "37", `{package["libc-bin"] != nil}`: "67",
+		"{fact.osVersion == 9.10}": "7", "{len(package) == 2}": "6",
 		"{1 < fact.cpus < 3}": "0369", `{name endsWith ".lon"}`: "258",
 	})
 	f.expect(map[string]string{"-label:teir": "!did you mean"})
 	for selector, asks := range map[string]bool{
-		"app:web -fra": true, "-label.tier:bd": true, "-bd*": true, "-env:prd*": true, "-(app:db or os:debain)": true, "-label.hold:yes": true,
-		"web*": false, "-label.tier:db": false, "-db*": false, "-state:updating": false, "os:debain": false,
+		"app:web -fra":           true,
+		"-label.tier:bd":         true,
+		"-bd*":                   true,
+		"-env:prd*":              true,
+		"-(app:db or os:debain)": true,
+		"-label.hold:yes":        true,
+		"web*":                   false,
+		"-label.tier:db":         false,
+		"-db*":                   false,
+		"-state:updating":        false,
+		"os:debain":              false,
 	} {
 		if f.selection(selector).BareWords != asks {
 			t.Errorf("%s needs confirmation: want %v", selector, asks)
@@ -119,13 +135,19 @@ func TestFleetSelectorErrorsProposeACorrection(t *testing.T) {
 	t.Parallel()
 	f := newSeededFleet(t, 2)
 	f.expect(map[string]string{
-		"stat:ready": `!mean "state"`, "evn:prod": `!mean "env"`, "port:80": `!mean "setting.port"`, "tier:web": `!mean "label.tier"`,
-		"lable.tier:web": `!mean "label.tier"`, "color:red": "!use one of", "state:drift": `!mean "drifted"`, "-env:production": `!mean "prod"`,
-		"app:wbe": `!mean "web"`, "label.teir:web": `!mean "tier"`, "setting.prot:80": `!mean "port"`, "fact.kernal:6": `!mean "kernel"`,
-		"agent:ofline": `!mean "offline"`, "role:none": "!no role", "fact.cpus>many": "!is a number", "package.openssl<new": "!not a version",
-		"env>a": "!no order", "address:10/99": "!not a network", "app:": "!value is missing", "fact.cpus > 2": "!without spaces",
+		"stat:ready": `!mean "state"`, "evn:prod": `!mean "env"`,
+		"port:80": `!mean "setting.port"`, "tier:web": `!mean "label.tier"`,
+		"lable.tier:web": `!mean "label.tier"`, "color:red": "!use one of",
+		"state:drift": `!mean "drifted"`, "-env:production": `!mean "prod"`,
+		"app:wbe": `!mean "web"`, "label.teir:web": `!mean "tier"`,
+		"setting.prot:80": `!mean "port"`, "fact.kernal:6": `!mean "kernel"`,
+		"agent:ofline": `!mean "offline"`, "role:none": "!no role", "fact.cpus>many": "!is a number",
+		"package.openssl<new": "!not a version",
+		"env>a":               "!no order", "address:10/99": "!not a network",
+		"app:": "!value is missing", "fact.cpus > 2": "!without spaces",
 		"{" + strings.Repeat("1<(", 60) + "2" + strings.Repeat(")<3", 60) + "}": "!not supported",
-		"{1 +}": "!unexpected", "{nme == 1}": `!mean "name"`, "{len(1..99999999) > 0}": "!not supported", "{all(app, true)}": "!not a condition",
+		"{1 +}": "!unexpected", "{nme == 1}": `!mean "name"`, "{len(1..99999999) > 0}": "!not supported",
+		"{all(app, true)}":              "!not a condition",
 		`{name matches "a{900}b{900}"}`: "!too large", "name:" + strings.Repeat("a*,", 300) + "b": "!more than 200",
 	})
 	f.putDocument(0, "large", `"`+strings.Repeat("b", 3<<20)+`"`)
@@ -137,7 +159,9 @@ func TestFleetSelectsByEffectiveSettings(t *testing.T) {
 	f := newSeededFleet(t, 10)
 	f.Do(func(tx *state.Tx) error {
 		return rulestest.Err(orchestrate.CreateHostgroup(tx, f.Org, model.Hostgroup{
-			Name: "g", Hosts: []model.GroupedHost{{Environment: "prod", Host: "db-00002.lon"}}, Settings: []model.Setting{rulestest.PlainSetting("port", "2")},
+			Name:     "g",
+			Hosts:    []model.GroupedHost{{Environment: "prod", Host: "db-00002.lon"}},
+			Settings: []model.Setting{rulestest.PlainSetting("port", "2")},
 		}, nil))
 	})
 	org := lookup.OwnerOfOrganizationID(f.Org)
@@ -149,10 +173,21 @@ func TestFleetSelectsByEffectiveSettings(t *testing.T) {
 	}
 	f.Set(f.Context(host(1).ID, "web"), rulestest.PlainSetting("port", "1"))
 	f.Set(host(3), model.Setting{Key: "port", Link: "organizations/Demo/settings/other", Value: rulestest.Value("7")})
-	f.Set(f.environment("staging"), model.Setting{Key: "port", Value: rulestest.Value("4"), Schema: rulestest.Value(`{"type": "integer", "final": true}`)})
+	f.Set(f.environment("staging"), model.Setting{
+		Key:    "port",
+		Value:  rulestest.Value("4"),
+		Schema: rulestest.Value(`{"type": "integer", "final": true}`),
+	})
 	f.expect(map[string]string{
-		"setting.port:8443": "0", "setting.port:1": "1", "setting.port:2": "2", "setting.port:3": "3", "setting.port:4": "49", "setting.port:80": "5678",
-		"setting.port>900": "0", "setting.db.port:5432 app:db": "26", "hostgroup:g": "2",
+		"setting.port:8443":           "0",
+		"setting.port:1":              "1",
+		"setting.port:2":              "2",
+		"setting.port:3":              "3",
+		"setting.port:4":              "49",
+		"setting.port:80":             "5678",
+		"setting.port>900":            "0",
+		"setting.db.port:5432 app:db": "26",
+		"hostgroup:g":                 "2",
 	})
 	f.Set(org, model.Setting{Key: "zone", Property: "zone"})
 	f.Do(func(tx *state.Tx) error {
@@ -207,12 +242,19 @@ func TestFleetRolesAndRules(t *testing.T) {
 	}))
 	f.Refused(model.Conflict, "north", remove("shop"))
 
-	f.expect(map[string]string{"role:shop": "0158", "role:north": "58", "label.size:big": "258", "label.size:small": "01367", "label.tier:other": ""})
+	f.expect(map[string]string{
+		"role:shop":        "0158",
+		"role:north":       "58",
+		"label.size:big":   "258",
+		"label.size:small": "01367",
+		"label.tier:other": "",
+	})
 	f.putDocument(2, "facts", `{"cpus": 1}`)
 	f.expect(map[string]string{"label.size:big": "58"})
 	staging := f.environment("staging")
 	f.Do(func(tx *state.Tx) error {
-		return rulestest.Err(orchestrate.CreateSetting(tx, staging, rulestest.PlainSetting("port", "1"), orchestrate.Trigger{}))
+		return rulestest.Err(orchestrate.CreateSetting(tx, staging,
+			rulestest.PlainSetting("port", "1"), orchestrate.Trigger{}))
 	})
 	f.expect(map[string]string{"label.size:big": "4589"})
 	f.Do(remove("a"))

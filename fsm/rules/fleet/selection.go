@@ -9,8 +9,8 @@ import (
 	"github.com/muster-hq/muster/internal/selector"
 )
 
-// Access says what somebody may see. Its functions take the ids of an environment and a host; without the host they mean the
-// environment, and without both the organization.
+// Access says what somebody may see. Its functions take the ids of an environment and a host; without the host they
+// mean the environment, and without both the organization.
 type Access struct {
 	Read     func(envID, hostID string) bool
 	Secrets  func(envID, hostID string) bool
@@ -46,12 +46,15 @@ type condition struct {
 func (f *Fleet) newQuery(access Access) *query {
 	q := &query{own: f.view, shared: f.view, orgID: f.orgID, access: access, hosts: f.hosts, work: maxWork}
 	if !access.Complete {
-		q.hosts = slices.DeleteFunc(slices.Clone(f.hosts), func(h *Host) bool { return !access.Read(h.profile.environment, h.Summary.UUID) })
+		q.hosts = slices.DeleteFunc(slices.Clone(f.hosts), func(h *Host) bool {
+			return !access.Read(h.profile.environment, h.Summary.UUID)
+		})
 	}
 	return q
 }
 
-// Select returns the readable hosts that a selector matches, in the order of their ids. An empty selector matches all. Error: Invalid.
+// Select returns the readable hosts that a selector matches, in the order of their ids. An empty selector matches all.
+// Error: Invalid.
 func (f *Fleet) Select(text string, access Access) (*Selection, error) {
 	return f.selectWith(f.newQuery(access), text)
 }
@@ -69,7 +72,8 @@ func (f *Fleet) selectWith(q *query, text string) (*Selection, error) {
 			if h.instance == nil { // it has no machine to harm yet
 				level = unusual
 			}
-			q.doubt(level, fmt.Sprintf("some hosts are selected only because they have not reported %s, which an exclusion needs", q.unspared))
+			q.doubt(level,
+				fmt.Sprintf("some hosts are selected only because they have not reported %s, which an exclusion needs", q.unspared))
 		}
 		if q.excludesLabel && (h.rulesSkipped || len(f.warnings) > 0) { // a rule may have failed to set it
 			q.doubts = unsafe
@@ -130,7 +134,8 @@ func (q *query) conditions(text string) ([]condition, error) {
 		conditions[i].facet = key
 		value := term.Values[0].Text
 		if other, ok := seen[key]; ok && other != value {
-			q.warn(fmt.Sprintf("hosts must match both terms with %s: for either value, write %s", term.Key, model.Term(term.Key, other, value)))
+			q.warn(fmt.Sprintf("hosts must match both terms with %s: for either value, write %s",
+				term.Key, model.Term(term.Key, other, value)))
 		}
 		seen[key] = value
 	}

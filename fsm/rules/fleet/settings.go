@@ -16,8 +16,8 @@ import (
 // maxKeyDots is how many dots of a name are tried as the end of a setting's key.
 const maxKeyDots = 8
 
-// settingValues returns the effective values of KEY or KEY.PATH for the applications of a host. Secrets have no values, for any
-// caller: selectors appear in URLs and logs, and are not audited.
+// settingValues returns the effective values of KEY or KEY.PATH for the applications of a host. Secrets have no values,
+// for any caller: selectors appear in URLs and logs, and are not audited.
 func (q *query) settingValues(name string) (valuesFunc, error) {
 	secret := lookup.SecretParameters(q.shared, q.orgID)
 	declared := q.declaredKeys()
@@ -57,7 +57,8 @@ func (q *query) settingValues(name string) (valuesFunc, error) {
 	}, nil
 }
 
-// resolver finds the effective values of one key on many hosts. Unlike plan.Resolve it reads no row of a host, and each shared row once.
+// resolver finds the effective values of one key on many hosts. Unlike plan.Resolve it reads no row of a host, and each
+// shared row once.
 type resolver struct {
 	q         *query
 	key       string
@@ -105,7 +106,8 @@ func (q *query) newResolver(key, path string) *resolver {
 	return r
 }
 
-// appendValues appends the values of the setting that applies to an application on a host: the nearest, unless one farther away is final.
+// appendValues appends the values of the setting that applies to an application on a host: the nearest, unless one
+// farther away is final.
 func (r *resolver) appendValues(list []string, h *Host, context *model.ContextRow) []string {
 	if !r.q.spend(len(h.settings)) {
 		return list
@@ -129,12 +131,14 @@ func (r *resolver) appendValues(list []string, h *Host, context *model.ContextRo
 	return list
 }
 
-// value returns the value of a setting, or the default of the application without one. It returns nil for what is secret or hidden.
+// value returns the value of a setting, or the default of the application without one. It returns nil for what is
+// secret or hidden.
 func (r *resolver) value(row *model.SettingRow, app model.TemplatedRow) json.RawMessage {
 	switch {
 	case row == nil && app != nil:
 		p := model.ParameterFor(app, r.key)
-		if a, ok := app.(*model.ApplicationRow); p != nil && ok && a.Document.IsTemplate() && len(model.TemplatesIn(p.Value)) > 0 {
+		if a, ok := app.(*model.ApplicationRow); p != nil && ok && a.Document.IsTemplate() &&
+			len(model.TemplatesIn(p.Value)) > 0 {
 			r.q.warn("on some hosts the setting has a default that is a template, and counts as not set: select by what that reads")
 		} else if p != nil {
 			return p.Value
@@ -165,7 +169,8 @@ func (r *resolver) warnHidden() {
 	r.q.warn("on some hosts the setting is secret or hidden from you, and counts as not set")
 }
 
-// settingKeys returns the keys of the settings and parameters that apply to a host, without those that the caller cannot list.
+// settingKeys returns the keys of the settings and parameters that apply to a host, without those that the caller
+// cannot list.
 func (q *query) settingKeys() valuesFunc {
 	appendKeys := func(keys []string, rows []*model.SettingRow) []string {
 		for _, row := range rows {

@@ -12,8 +12,8 @@ const (
 	sketchBytes = sketchRows * sketchCells * 8
 )
 
-// sketch is a set of any number of tags in a fixed size: an invertible Bloom lookup table. Its tags can be listed while they are few,
-// which is enough to find the difference of two large sets. Each tag is XORed into one cell of each row.
+// sketch is a set of any number of tags in a fixed size: an invertible Bloom lookup table. Its tags can be listed while
+// they are few, which is enough to find the difference of two large sets. Each tag is XORed into one cell of each row.
 type sketch [sketchRows * sketchCells]uint64
 
 // tagOf returns the tag of an id: 44 bits of a hash, and 20 bits that check them. It is the same on all nodes.

@@ -68,8 +68,8 @@ func newSummarizer(own, shared state.Reader, orgID string, known map[profile]*na
 	}
 }
 
-// summarize returns the host of a record, or nil if its environment is being deleted. old is an earlier result for the same record,
-// or nil. It is returned if nothing differs.
+// summarize returns the host of a record, or nil if its environment is being deleted. old is an earlier result for the
+// same record, or nil. It is returned if nothing differs.
 func (s *summarizer) summarize(rec *record, old *Host) *Host {
 	n := s.names(rec.profile)
 	if n == nil {
@@ -87,7 +87,8 @@ func (s *summarizer) summarize(rec *record, old *Host) *Host {
 	h.Summary.Platform = n.platform
 	h.Summary.Distribution = n.distribution
 	h.RuleLabels, h.unsureLabels, h.rulesSkipped = s.rules.labels(h)
-	if same && maps.Equal(old.RuleLabels, h.RuleLabels) && slices.Equal(old.unsureLabels, h.unsureLabels) && old.rulesSkipped == h.rulesSkipped {
+	if same && maps.Equal(old.RuleLabels, h.RuleLabels) && slices.Equal(old.unsureLabels, h.unsureLabels) &&
+		old.rulesSkipped == h.rulesSkipped {
 		return old
 	}
 	h.class = unique.Make(class{n, h.Summary.Status, h.Summary.OS, h.Summary.Agent, h.updatesWord(), h.reboot})

@@ -17,7 +17,8 @@ func (rec *record) updatesWord() string {
 	return string(rec.base.Updates.State)
 }
 
-// updatesField returns the field of the key updates. What an old index lists is still pending, so a host can match both unknown and any.
+// updatesField returns the field of the key updates. What an old index lists is still pending, so a host can match both
+// unknown and any.
 func (q *query) updatesField() *field {
 	return &field{
 		key: keyUpdates,
@@ -34,7 +35,12 @@ func (q *query) updatesField() *field {
 			return list
 		},
 		choices: func() []string {
-			return []string{string(model.UpdatesSecurity), string(model.UpdatesAny), string(model.UpdatesNone), string(model.UpdatesUnknown)}
+			return []string{
+				string(model.UpdatesSecurity),
+				string(model.UpdatesAny),
+				string(model.UpdatesNone),
+				string(model.UpdatesUnknown),
+			}
 		},
 	}
 }

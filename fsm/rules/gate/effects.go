@@ -16,14 +16,15 @@ type declared struct {
 	binds   any
 }
 
-// Declare makes the gates count hosts that a transaction changes only later, and that no rollout of it has selected. binds describes the
-// work as JSON, or is nil. A stored request fails if it differs.
+// Declare makes the gates count hosts that a transaction changes only later, and that no rollout of it has selected.
+// binds describes the work as JSON, or is nil. A stored request fails if it differs.
 func Declare(tx *state.Tx, hostIDs []string, binds any) { tx.Note(declared{hostIDs, binds}) }
 
 // editor is the id of a person who has written what a transaction runs.
 type editor string
 
-// WrittenBy notes who last wrote a job, an orchestration or a pipeline that a transaction runs. That person cannot approve it.
+// WrittenBy notes who last wrote a job, an orchestration or a pipeline that a transaction runs. That person cannot
+// approve it.
 func WrittenBy(tx *state.Tx, person string) { tx.Note(editor(person)) }
 
 func editorsOf(tx *state.Tx) (ids []string) {
@@ -130,7 +131,8 @@ func inService(r state.Reader, hostID string) bool {
 	return !driven && changed && counter.Next > 0
 }
 
-// changedHosts returns the ids of the hosts whose description or machine a transaction changes, now or through a rollout.
+// changedHosts returns the ids of the hosts whose description or machine a transaction changes, now or through a
+// rollout.
 func changedHosts(tx *state.Tx, gates map[string]model.Gates) ([]string, error) {
 	ids, err := orchestrate.ConcernedHosts(tx, state.Created[model.DeferredPlan](tx), gates)
 	if err != nil {
@@ -156,7 +158,8 @@ func changedHosts(tx *state.Tx, gates map[string]model.Gates) ([]string, error) 
 			ids = append(ids, row.HostID)
 		}
 	}
-	for _, c := range state.Changed[model.NotAppliedRow](tx) { // an edit that sends nothing reaches the machine with the next change
+	// An edit that sends nothing reaches the machine with the next change.
+	for _, c := range state.Changed[model.NotAppliedRow](tx) {
 		if c.New != nil && !withdraws {
 			ids = append(ids, c.New.HostID)
 		}
@@ -205,7 +208,8 @@ func chosenHosts(tx *state.Tx) (ids []string, err error) {
 // startedWork returns the work of drivers that a transaction begins or repeats, apart from provisioning.
 func startedWork(tx *state.Tx) (all []*model.MachineWork) {
 	for _, c := range state.Changed[model.MachineWork](tx) {
-		if c.New != nil && c.New.Blocks() && !c.New.Provisions() && (c.Old == nil || c.Old.Failed || c.Old.Mark != c.New.Mark) {
+		if c.New != nil && c.New.Blocks() && !c.New.Provisions() &&
+			(c.Old == nil || c.Old.Failed || c.Old.Mark != c.New.Mark) {
 			all = append(all, c.New)
 		}
 	}
@@ -225,7 +229,8 @@ func moves(tx *state.Tx) []state.RowChange[model.HostRow] {
 	})
 }
 
-// findWeakened records the gates that a transaction weakens, also by deleting their environment or by moving a machine out of it.
+// findWeakened records the gates that a transaction weakens, also by deleting their environment or by moving a machine
+// out of it.
 func (e effects) findWeakened(tx *state.Tx, orgID string) {
 	r := tx.Untracked()
 	if org, ok := state.Get[model.OrganizationRow](r, orgID); !ok || org.BeingDeleted() { // it has no machines
@@ -259,8 +264,8 @@ func Rollouts(tx *state.Tx) (all []*model.RolloutRow) {
 	return all
 }
 
-// Binding returns a digest of what a transaction does apart from the changes in its plan: its actions with their hosts, the work of drivers,
-// editors, and gates. An approval holds only for the same digest.
+// Binding returns a digest of what a transaction does apart from the changes in its plan: its actions with their hosts,
+// the work of drivers, editors, and gates. An approval holds only for the same digest.
 func Binding(tx *state.Tx) (string, error) {
 	hosts, err := chosenHosts(tx)
 	slices.Sort(hosts)
@@ -270,7 +275,8 @@ func Binding(tx *state.Tx) (string, error) {
 	}
 	var actions []string // the order of new rollouts is random
 	for _, ro := range Rollouts(tx) {
-		if ro.Action == nil && ro.Waves.Check == "" { // the plan shows all of it, and the dry run of a pipeline adds one for its changes
+		// The plan shows all of it, and the dry run of a pipeline adds one for its changes.
+		if ro.Action == nil && ro.Waves.Check == "" {
 			continue
 		}
 		action := []any{ro.Action, ro.Waves.Check}

@@ -1,5 +1,5 @@
-// Package gate decides whether a transaction may change the hosts of environments with gates, and keeps the requests that must wait.
-// See DESIGN.md.
+// Package gate decides whether a transaction may change the hosts of environments with gates, and keeps the requests
+// that must wait. See DESIGN.md.
 package gate
 
 import (
@@ -56,7 +56,8 @@ func Person(r state.Reader, actor model.JobActor) string {
 	return cmp.Or(actor.UserID, actor.KeyID)
 }
 
-// Examine returns the verdict on what a transaction has written. Call it after the last write, and then Clear unless the verdict holds.
+// Examine returns the verdict on what a transaction has written. Call it after the last write, and then Clear unless
+// the verdict holds.
 func Examine(tx *state.Tx, req Request) (Verdict, error) {
 	e, err := effectsOf(tx, req.OrgID)
 	if err != nil || len(e.hosts) == 0 {
@@ -119,7 +120,12 @@ func (e effects) used(tx *state.Tx, envID, person string) *model.GateUseRow {
 
 // useOf returns a copy of what still counts of a person's use of an environment.
 func useOf(r state.Reader, envID, person string) *model.GateUseRow {
-	use := &model.GateUseRow{EnvID: envID, Person: person, Changed: map[string]time.Time{}, Sessions: map[string]time.Time{}}
+	use := &model.GateUseRow{
+		EnvID:    envID,
+		Person:   person,
+		Changed:  map[string]time.Time{},
+		Sessions: map[string]time.Time{},
+	}
 	if old, ok := state.Get[model.GateUseRow](r, use.Key()); ok {
 		maps.Copy(use.Changed, old.Changed)
 		maps.Copy(use.Sessions, old.Sessions)
@@ -145,12 +151,18 @@ func (e effects) record(tx *state.Tx, person string) error {
 // cleared is a function that OnCleared has noted.
 type cleared func(model.Clearance) error
 
-// OnCleared makes Clear call f with the clearance of the transaction. Work that begins rollouts later passes it on to them.
+// OnCleared makes Clear call f with the clearance of the transaction. Work that begins rollouts later passes it on to
+// them.
 func OnCleared(tx *state.Tx, f func(model.Clearance) error) { tx.Note(cleared(f)) }
 
-// Clear records that a transaction has passed the gates: it counts the hosts, marks the rollouts, and reports an emergency. what describes the write.
+// Clear records that a transaction has passed the gates: it counts the hosts, marks the rollouts, and reports an
+// emergency. what describes the write.
 func Clear(tx *state.Tx, req Request, v Verdict, what string) error {
-	c := model.Clearance{Person: Person(tx, req.Actor), Approved: req.Approved, Emergency: req.Emergency != "" && len(v.Gated) > 0}
+	c := model.Clearance{
+		Person:    Person(tx, req.Actor),
+		Approved:  req.Approved,
+		Emergency: req.Emergency != "" && len(v.Gated) > 0,
+	}
 	for _, found := range Rollouts(tx) {
 		ro := *found
 		if _, older := state.Get[model.RolloutRow](tx.Before(), ro.Key()); older {
@@ -170,15 +182,16 @@ func Clear(tx *state.Tx, req Request, v Verdict, what string) error {
 	switch {
 	case c.Emergency:
 		names := strings.Join(environmentNames(tx.Before(), v.Gated), ", ")
-		return report(tx, req.OrgID, "emergency", fmt.Sprintf("emergency: %s has passed the gates of %s (%s): %s", req.Actor.Name, names, what, req.Emergency))
+		return report(tx, req.OrgID, "emergency",
+			fmt.Sprintf("emergency: %s has passed the gates of %s (%s): %s", req.Actor.Name, names, what, req.Emergency))
 	case c.Approved:
 		return nil
 	}
 	return v.effects.record(tx, c.Person)
 }
 
-// CheckTurn counts what the turn of a host does beyond the hosts of its rollout, since links and roles may have changed after the
-// request. Error: Conflict, if that needs approval.
+// CheckTurn counts what the turn of a host does beyond the hosts of its rollout, since links and roles may have changed
+// after the request. Error: Conflict, if that needs approval.
 func CheckTurn(tx *state.Tx, ro *model.RolloutRow) error {
 	if ro.Clearance.Approved || ro.Clearance.Emergency {
 		return nil
@@ -193,7 +206,8 @@ func CheckTurn(tx *state.Tx, ro *model.RolloutRow) error {
 			return known
 		})
 		if e.needsApproval(tx, envID, ro.Clearance.Person) != "" {
-			return model.Errorf(model.Conflict, "this needs approval because of the gates of an environment: make the change on this host alone, which can be approved")
+			return model.Errorf(model.Conflict, "this needs approval because of the gates of an environment: "+
+				"make the change on this host alone, which can be approved")
 		}
 	}
 	return e.record(tx, ro.Clearance.Person)
@@ -202,7 +216,8 @@ func CheckTurn(tx *state.Tx, ro *model.RolloutRow) error {
 // report sends a line to the notification channels of an organization, and logs it.
 func report(tx *state.Tx, orgID, object, text string) error {
 	text = model.PlainText(text)
-	return cmp.Or(notify.Log(tx, model.NotificationLogOf(orgID), "", "", text), notify.Organization(tx, model.NoticeGate, orgID, object, text))
+	return cmp.Or(notify.Log(tx, model.NotificationLogOf(orgID), "", "", text),
+		notify.Organization(tx, model.NoticeGate, orgID, object, text))
 }
 
 func environmentName(r state.Reader, id string) string {
@@ -235,11 +250,12 @@ func CheckSession(r state.Reader, h *model.HostRow, actor model.JobActor) error 
 	if !sessionsNeedApproval(r, h) || !useOf(r, h.EnvID(), Person(r, actor)).Sessions[h.ID].IsZero() {
 		return nil
 	}
-	return model.Errorf(model.Forbidden, "a session on this host needs approval, which holds for an hour: ask with muster host session request")
+	return model.Errorf(model.Forbidden,
+		"a session on this host needs approval, which holds for an hour: ask with muster host session request")
 }
 
-// OpenSessions opens a host to the sessions of an actor for an hour, and returns the end. The gates hold the transaction until it is
-// approved. Error: Conflict.
+// OpenSessions opens a host to the sessions of an actor for an hour, and returns the end. The gates hold the
+// transaction until it is approved. Error: Conflict.
 func OpenSessions(tx *state.Tx, h *model.HostRow, actor model.JobActor) (time.Time, error) {
 	if !sessionsNeedApproval(tx, h) {
 		return time.Time{}, model.Errorf(model.Conflict, "sessions on host %q need no approval: use muster ssh", h.Name)
@@ -247,7 +263,8 @@ func OpenSessions(tx *state.Tx, h *model.HostRow, actor model.JobActor) (time.Ti
 	use := useOf(tx, h.EnvID(), Person(tx, actor))
 	use.Sessions[h.ID] = tx.Now().Add(sessionFor)
 	if len(use.Sessions) > maxSessions {
-		return time.Time{}, model.Errorf(model.Conflict, "%d hosts of the environment are open to you already: wait until the hour of one has ended", maxSessions)
+		return time.Time{}, model.Errorf(model.Conflict,
+			"%d hosts of the environment are open to you already: wait until the hour of one has ended", maxSessions)
 	}
 	Declare(tx, []string{h.ID}, "sessions")
 	return use.Sessions[h.ID], state.Put(tx, use)

@@ -31,8 +31,8 @@ func List(r state.Reader, orgID string) []*model.StoredRequestRow {
 	return rows
 }
 
-// Store stores a request that a verdict holds, or that has a time. row has its organization, actor, description, write, place and time.
-// Error: Conflict (too many are open).
+// Store stores a request that a verdict holds, or that has a time. row has its organization, actor, description, write,
+// place and time. Error: Conflict (too many are open).
 func Store(tx *state.Tx, row model.StoredRequestRow, body []byte, v Verdict) (_ *model.StoredRequestRow, err error) {
 	row.ID = strings.ToLower(model.NewID()[:12])
 	row.Created = tx.Now()
@@ -57,7 +57,9 @@ func Store(tx *state.Tx, row model.StoredRequestRow, body []byte, v Verdict) (_ 
 		}
 	}
 	if open >= maxOpen || own >= maxOpenOfPerson {
-		return nil, model.Errorf(model.Conflict, "nothing was done: %d requests are open, and %d of them are yours: see muster rollout requests, and withdraw some", open, own)
+		return nil, model.Errorf(model.Conflict,
+			"nothing was done: %d requests are open, and %d of them are yours: see muster rollout requests, and withdraw some",
+			open, own)
 	}
 	if len(body) > 0 {
 		if row.Write.Body, err = state.PutContent(tx, row.OrgID, body); err != nil {
@@ -81,16 +83,19 @@ func hold(tx *state.Tx, row *model.StoredRequestRow, v Verdict) error {
 	}
 	row.State = model.RequestWaiting
 	row.Editors = v.editors
-	return cmp.Or(state.Put(tx, row), report(tx, row.OrgID, "request "+row.ID, fmt.Sprintf("request %s of %s in %s waits for approval: muster rollout requests %[1]s",
-		row.ID, row.Actor.Name, strings.Join(environmentNames(tx, row.Gated), ", "))))
+	return cmp.Or(state.Put(tx, row), report(tx, row.OrgID, "request "+row.ID,
+		fmt.Sprintf("request %s of %s in %s waits for approval: muster rollout requests %[1]s",
+			row.ID, row.Actor.Name, strings.Join(environmentNames(tx, row.Gated), ", "))))
 }
 
-// StateOf returns the state of a request with the reason for its end, also before the leader has stored that it is too old.
+// StateOf returns the state of a request with the reason for its end, also before the leader has stored that it is too
+// old.
 func StateOf(r state.Reader, row *model.StoredRequestRow) (model.RequestState, string) {
 	switch {
 	case !row.State.Open():
 	case row.Epoch < r.Epoch():
-		return model.RequestFailed, "the cluster was restored, and the request may have run or been rejected after the snapshot: check that, and send it again"
+		return model.RequestFailed, "the cluster was restored, and the request may have run or been rejected after the " +
+			"snapshot: check that, and send it again"
 	case !r.Now().Before(row.Expires) && row.State == model.RequestWaiting:
 		return model.RequestExpired, "nobody has approved it in time"
 	case !r.Now().Before(row.Expires):
@@ -102,10 +107,12 @@ func StateOf(r state.Reader, row *model.StoredRequestRow) (model.RequestState, s
 // IsDue reports whether a request is to run now.
 func IsDue(r state.Reader, row *model.StoredRequestRow) bool {
 	now, _ := StateOf(r, row)
-	return now == model.RequestScheduled && !row.At.After(r.Now()) && lookup.OrganizationThere(r, row.OrgID) && !lookup.Suspended(r, row.OrgID)
+	return now == model.RequestScheduled && !row.At.After(r.Now()) &&
+		lookup.OrganizationThere(r, row.OrgID) && !lookup.Suspended(r, row.OrgID)
 }
 
-// Pending returns the open requests that are due or too old, the oldest first, and the time until there are more, up to most.
+// Pending returns the open requests that are due or too old, the oldest first, and the time until there are more, up to
+// most.
 func Pending(r state.Reader, most time.Duration) (rows []*model.StoredRequestRow, idle time.Duration) {
 	for _, row := range state.List[model.StoredRequestRow](r, model.OpenRequests) {
 		if now, _ := StateOf(r, row); !now.Open() || IsDue(r, row) {
@@ -138,10 +145,12 @@ func CheckApprover(r state.Reader, row *model.StoredRequestRow, actor model.JobA
 	case actor.UserID == "":
 		return model.Errorf(model.Forbidden, "an application key cannot approve: log in as a person")
 	case actor.UserID == row.Person:
-		return model.Errorf(model.Forbidden, "you cannot approve your own request, nor that of a key that you created: ask another person")
+		return model.Errorf(model.Forbidden,
+			"you cannot approve your own request, nor that of a key that you created: ask another person")
 	case slices.Contains(row.Editors, actor.UserID):
-		return model.Errorf(model.Forbidden, "you were the last to edit the job, orchestration or pipeline that this request runs: "+
-			"ask another person, or run it yourself and have that approved")
+		return model.Errorf(model.Forbidden,
+			"you were the last to edit the job, orchestration or pipeline that this request runs: "+
+				"ask another person, or run it yourself and have that approved")
 	case now != model.RequestWaiting:
 		return model.Errorf(model.Conflict, "request %s does not wait for approval: its state is %s", row.ID, now)
 	}
@@ -193,7 +202,8 @@ func end(tx *state.Tx, row *model.StoredRequestRow, result model.RequestState, w
 	if err := state.Put(tx, row); err != nil || result == model.RequestDone || result == model.RequestWithdrawn {
 		return err
 	}
-	return report(tx, row.OrgID, "request "+row.ID, fmt.Sprintf("request %s of %s was not run (%s): muster rollout requests %[1]s", row.ID, row.Actor.Name, result))
+	return report(tx, row.OrgID, "request "+row.ID,
+		fmt.Sprintf("request %s of %s was not run (%s): muster rollout requests %[1]s", row.ID, row.Actor.Name, result))
 }
 
 // editDue returns a copy of a request that is due, or false.
@@ -262,9 +272,21 @@ func Fail(tx *state.Tx, key string, cause error) error {
 // Describe returns the document of a request, without its actions.
 func Describe(r state.Reader, row *model.StoredRequestRow) model.StoredRequest {
 	doc := model.StoredRequest{
-		ID: row.ID, Description: row.Description, Actor: row.Actor.Name, Created: model.FormatTime(row.Created), Expires: model.FormatTime(row.Expires),
-		Reasons: append([]string{}, row.Reasons...), Environments: environmentNames(r, row.Gated), Hosts: row.Hosts, At: model.FormatTime(row.At),
-		Approver: row.Approver, Ended: model.FormatTime(row.Ended), Rollout: row.Rollout, Pipeline: row.Pipeline, Run: row.Run, Actions: []string{},
+		ID:           row.ID,
+		Description:  row.Description,
+		Actor:        row.Actor.Name,
+		Created:      model.FormatTime(row.Created),
+		Expires:      model.FormatTime(row.Expires),
+		Reasons:      append([]string{}, row.Reasons...),
+		Environments: environmentNames(r, row.Gated),
+		Hosts:        row.Hosts,
+		At:           model.FormatTime(row.At),
+		Approver:     row.Approver,
+		Ended:        model.FormatTime(row.Ended),
+		Rollout:      row.Rollout,
+		Pipeline:     row.Pipeline,
+		Run:          row.Run,
+		Actions:      []string{},
 	}
 	doc.State, doc.Error = StateOf(r, row)
 	return doc

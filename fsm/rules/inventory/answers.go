@@ -66,8 +66,8 @@ func printable(text string, n int) string {
 	}, fmt.Sprintf("%.*s", n, text))
 }
 
-// Record stores validated responses of the hosts of one organization, which may store room more bytes. It ignores answers that no
-// run waits for, so a repeated response has no effect.
+// Record stores validated responses of the hosts of one organization, which may store room more bytes. It ignores
+// answers that no run waits for, so a repeated response has no effect.
 func Record(tx *state.Tx, orgID string, answers []Answer, keep Retention, room int64) error {
 	rec := recording{tx: tx, orgID: orgID, keep: keep, room: room}
 	byRun := map[string][]Answer{}
@@ -150,10 +150,16 @@ func (rec *recording) run(id string, answers []Answer) error {
 	return state.Put(rec.tx, row)
 }
 
-// document writes a response to its document. The outcome is nil if the response does not count, so that the host is asked again.
+// document writes a response to its document. The outcome is nil if the response does not count, so that the host is
+// asked again.
 func (rec *recording) document(a Answer) (*model.HostAnswer, error) {
 	tx := rec.tx
-	out := &model.HostAnswer{HostID: a.HostID, DurationMS: a.Duration.Milliseconds(), ExitStatus: a.ExitStatus, Error: a.Error}
+	out := &model.HostAnswer{
+		HostID:     a.HostID,
+		DurationMS: a.Duration.Milliseconds(),
+		ExitStatus: a.ExitStatus,
+		Error:      a.Error,
+	}
 	if a.Refused {
 		return out, nil
 	}
@@ -162,7 +168,9 @@ func (rec *recording) document(a Answer) (*model.HostAnswer, error) {
 	}
 	d, exists := editDocument(tx, rec.orgID, a.HostID, a.Command)
 	if !exists && !Native(a.Command) && len(state.Keys[model.DocumentRow](tx, model.ObjectsOf(a.HostID))) >= maxDocuments {
-		out.Error = fmt.Sprintf("the response was not stored: the host has %d documents; remove some with muster inventory document delete", maxDocuments)
+		out.Error = fmt.Sprintf(
+			"the response was not stored: the host has %d documents; remove some with muster inventory document delete",
+			maxDocuments)
 		return out, nil
 	}
 	d.Checked = model.Execution{At: tx.Now(), DurationMS: out.DurationMS, ExitStatus: a.ExitStatus}
@@ -173,7 +181,8 @@ func (rec *recording) document(a Answer) (*model.HostAnswer, error) {
 	case a.Value == nil: // the document has changed since the request
 		return nil, nil
 	case int64(len(a.Value)) > rec.room:
-		out.Error = "the response was not stored: the organization's quota for bytes is used up; ask an administrator of the site for more"
+		out.Error = "the response was not stored: the organization's quota for bytes is used up; " +
+			"ask an administrator of the site for more"
 	default:
 		rec.room -= int64(len(a.Value))
 		if err := addVersion(tx, d, a.Format, a.Value, rec.keep); err != nil {

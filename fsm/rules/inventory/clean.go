@@ -18,8 +18,9 @@ const (
 	versionsPerCommit  = 256
 )
 
-// CleanRuns ends the runs of a view that have expired, and deletes all but the newest ended runs of each organization. It reads the ended
-// runs of those organizations only whose runs have changed since the position of the last call that succeeded.
+// CleanRuns ends the runs of a view that have expired, and deletes all but the newest ended runs of each organization.
+// It reads the ended runs of those organizations only whose runs have changed since the position of the last call that
+// succeeded.
 func CleanRuns(ctx context.Context, u state.Updater, view *state.View, since state.Position) error {
 	for _, run := range state.List[model.RunRow](view, model.OpenRuns) {
 		if !lookup.LimitPassed(view, run.OrgID, run.Created, run.Expires.Sub(run.Created), view.Now()) {
@@ -35,7 +36,9 @@ func CleanRuns(ctx context.Context, u state.Updater, view *state.View, since sta
 		if !state.RangeChanged[model.RunRow](changed, all) || !state.Exceeds[model.RunRow](view, all, keptRuns) {
 			continue
 		}
-		ended := slices.DeleteFunc(state.List[model.RunRow](view, all), func(run *model.RunRow) bool { return run.State == model.RunOpen })
+		ended := slices.DeleteFunc(state.List[model.RunRow](view, all), func(run *model.RunRow) bool {
+			return run.State == model.RunOpen
+		})
 		slices.SortFunc(ended, NewestFirst)
 		for _, run := range ended[min(len(ended), keptRuns):] {
 			if err := deleteRun(ctx, u, run.ID); err != nil {
@@ -63,8 +66,8 @@ func deleteRun(ctx context.Context, u state.Updater, id string) (err error) {
 	return err
 }
 
-// CleanVersions deletes the versions of documents that are beyond the retention at the time of the view, and those of deleted documents.
-// It reads no other versions.
+// CleanVersions deletes the versions of documents that are beyond the retention at the time of the view, and those of
+// deleted documents. It reads no other versions.
 func CleanVersions(ctx context.Context, u state.Updater, view *state.View, keep Retention) error {
 	for _, orgID := range state.Keys[model.OrganizationRow](view, model.AllOrganizations) {
 		due := slices.DeleteFunc(state.Keys[model.DocumentHistory](view, model.ObjectsOf(orgID)), func(id string) bool {
@@ -111,7 +114,8 @@ func cleanHistories(tx *state.Tx, ids []string, keep Retention, now time.Time) (
 	return len(ids), nil
 }
 
-// Delete deletes a host's document. Its versions can no longer be read, and CleanVersions deletes them. Error: NotFound.
+// Delete deletes a host's document. Its versions can no longer be read, and CleanVersions deletes them. Error:
+// NotFound.
 func Delete(tx *state.Tx, h *model.HostRow, command string) error {
 	key := model.DocumentKey(h.ID, command)
 	if _, ok := state.Get[model.DocumentRow](tx, key); !ok {

@@ -31,7 +31,8 @@ func PutDesign(tx *state.Tx, orgID, name string, views map[string]model.View) er
 		size += len(v.Map) + len(v.Reduce)
 	}
 	if len(views) == 0 || len(views) > maxViews || size > maxDesignSize {
-		return model.Errorf(model.Invalid, "design document %s: give 1 to %d views with up to %d KiB of JavaScript", name, maxViews, maxDesignSize>>10)
+		return model.Errorf(model.Invalid, "design document %s: give 1 to %d views with up to %d KiB of JavaScript",
+			name, maxViews, maxDesignSize>>10)
 	}
 	row := &model.DesignRow{Object: model.NewObject(orgID, orgID, name), Views: views}
 	switch old, exists := state.Find[model.DesignRow](tx, model.ObjectNamed(orgID, name)); {

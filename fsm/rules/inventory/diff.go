@@ -30,8 +30,8 @@ type Difference struct {
 	From, To any
 }
 
-// Diff compares two values. It compares lists and strings of several lines by their elements, wherever those are: commands print
-// lists in any order. more is the number of differences beyond the limit.
+// Diff compares two values. It compares lists and strings of several lines by their elements, wherever those are:
+// commands print lists in any order. more is the number of differences beyond the limit.
 func Diff(from, to any) (differences []Difference, more int) {
 	var d differ
 	d.compare("", from, to)

@@ -1,5 +1,5 @@
-// Package inventory is the configuration database: the versioned documents in which hosts answer inventory commands, and the runs
-// that ask for them. See DESIGN.md.
+// Package inventory is the configuration database: the versioned documents in which hosts answer inventory commands,
+// and the runs that ask for them. See DESIGN.md.
 package inventory
 
 import (
@@ -16,7 +16,8 @@ import (
 
 // Native reports whether agents provide a command without a plugin. Native documents hold no secrets; all others may.
 func Native(command string) bool {
-	return command == model.DocumentFacts || command == model.DocumentPackages || command == model.DocumentCommands || command == model.DocumentUpdates
+	return command == model.DocumentFacts || command == model.DocumentPackages ||
+		command == model.DocumentCommands || command == model.DocumentUpdates
 }
 
 // Get returns a host's document, or false if the command has never returned a value.
@@ -31,8 +32,8 @@ func Has(r state.Reader, hostID, command string) bool {
 	return ok
 }
 
-// FindVersion returns the version of a document that when names: a number, a time in RFC 3339 at which it was the latest, or "" for
-// the latest. Errors: Invalid, NotFound.
+// FindVersion returns the version of a document that when names: a number, a time in RFC 3339 at which it was the
+// latest, or "" for the latest. Errors: Invalid, NotFound.
 func FindVersion(r state.Reader, h *model.HostRow, command, when string) (model.DocumentVersion, error) {
 	var none model.DocumentVersion
 	matches := func(model.DocumentVersion) bool { return true }
@@ -43,11 +44,13 @@ func FindVersion(r state.Reader, h *model.HostRow, command, when string) (model.
 		}
 		matches = func(v model.DocumentVersion) bool { return !v.At.After(t) }
 	} else if when != "" && notNumber != nil {
-		return none, model.Errorf(model.Invalid, "%.40q is neither the number of a version nor a time like 2026-03-01T12:00:00Z", when)
+		return none, model.Errorf(model.Invalid,
+			"%.40q is neither the number of a version nor a time like 2026-03-01T12:00:00Z", when)
 	}
 	d, ok := Get(r, h.ID, command)
 	if !ok {
-		return none, model.Errorf(model.NotFound, "host %q has no document %.64q: ask for it with muster inventory run", h.Name, command)
+		return none, model.Errorf(model.NotFound, "host %q has no document %.64q: ask for it with muster inventory run",
+			h.Name, command)
 	}
 	if notNumber == nil {
 		if v, ok := versionOf(r, d, number); ok {
@@ -61,11 +64,13 @@ func FindVersion(r state.Reader, h *model.HostRow, command, when string) (model.
 		}
 	}
 	oldest := oldestVersion(r, d)
-	return none, model.Errorf(model.NotFound, "document %q of host %q has no version for %q: versions %d to %d are kept, the first of them from %s",
+	return none, model.Errorf(model.NotFound,
+		"document %q of host %q has no version for %q: versions %d to %d are kept, the first of them from %s",
 		command, h.Name, when, oldest.Version, d.Latest.Version, oldest.At.UTC().Format(time.RFC3339))
 }
 
-// NotBeforeFirst returns when, or "1" if when is a time before the first version of a document and that version is still kept.
+// NotBeforeFirst returns when, or "1" if when is a time before the first version of a document and that version is
+// still kept.
 func NotBeforeFirst(r state.Reader, hostID, command, when string) string {
 	t, err := time.Parse(time.RFC3339, when)
 	if d, ok := Get(r, hostID, command); ok && err == nil {
@@ -104,8 +109,8 @@ func decodedRow[T any](r state.Reader, d *model.DocumentRow) *T {
 	return t
 }
 
-// AtPath returns the parts of a value at a dotted path. Keys may contain dots. In a list, a number selects an element, and any
-// other key is looked up in all elements. The work does not grow with the length of the path.
+// AtPath returns the parts of a value at a dotted path. Keys may contain dots. In a list, a number selects an element,
+// and any other key is looked up in all elements. The work does not grow with the length of the path.
 func AtPath(value any, path string) (found []any) {
 	if path == "" {
 		return []any{value}
@@ -141,13 +146,15 @@ type search struct {
 	values []string
 }
 
-// Each document caches its last cachedSearches results of up to cachedBytes. Whole documents would take too much memory.
+// Each document caches its last cachedSearches results of up to cachedBytes. Whole documents would take too much
+// memory.
 const (
 	cachedSearches = 4
 	cachedBytes    = 1 << 10
 )
 
-// Values returns the scalars at and below a path of a host's latest document as strings, in no order. Do not change the result.
+// Values returns the scalars at and below a path of a host's latest document as strings, in no order. Do not change the
+// result.
 func Values(r state.Reader, hostID, command, path string) []string {
 	d, ok := Get(r, hostID, command)
 	if !ok {

@@ -13,17 +13,20 @@ import (
 	"github.com/muster-hq/muster/internal/allow"
 )
 
-// FactNames returns the names of the facts, without those of network interfaces. docs/reference/inventory.md describes them.
+// FactNames returns the names of the facts, without those of network interfaces. docs/reference/inventory.md describes
+// them.
 func FactNames() []string {
 	return []string{
-		"hostname", "os", "osVersion", "osName", "osCodename", "osFamily", "kernel", "kernelName", "architecture", "cpus", "cpuModel",
-		"memoryBytes", "swapBytes", "virtualization", "vendor", "product", "timezone", "bootTime", "uptime", "address", "mac", allow.Fact,
+		"hostname", "os", "osVersion", "osName", "osCodename", "osFamily", "kernel",
+		"kernelName", "architecture", "cpus", "cpuModel",
+		"memoryBytes", "swapBytes", "virtualization", "vendor", "product", "timezone",
+		"bootTime", "uptime", "address", "mac", allow.Fact,
 		model.HypervisorFact,
 	}
 }
 
-// FactName returns the name in the schema for the name or alias of a fact, and whether there is such a fact. The aliases are the
-// names of ComodIT's agent and of Facter.
+// FactName returns the name in the schema for the name or alias of a fact, and whether there is such a fact. The
+// aliases are the names of ComodIT's agent and of Facter.
 func FactName(name string) (canonical string, known bool) {
 	switch name {
 	case "platform", "operatingsystem":
@@ -52,7 +55,8 @@ func FactName(name string) (canonical string, known bool) {
 		return "mac", true
 	}
 	for _, p := range [...]struct{ given, canonical string }{
-		{"ip.", "ip."}, {"ip6.", "ip6."}, {"mac.", "mac."}, {"ipaddress_", "ip."}, {"macaddress_", "mac."}, {"macaddress.", "mac."},
+		{"ip.", "ip."}, {"ip6.", "ip6."}, {"mac.", "mac."}, {"ipaddress_", "ip."},
+		{"macaddress_", "mac."}, {"macaddress.", "mac."},
 		{"provider.", "provider."}, {"providerReason.", "providerReason."},
 	} {
 		if device, ok := strings.CutPrefix(name, p.given); ok {
@@ -93,7 +97,8 @@ func Fact(r state.Reader, hostID, name string) (string, bool) {
 	return FactsOf(r, hostID).Get(name, r.Now())
 }
 
-// Allowed returns what a host's machine has reported to allow; everything, if it has reported nothing. Only the agent decides.
+// Allowed returns what a host's machine has reported to allow; everything, if it has reported nothing. Only the agent
+// decides.
 func Allowed(r state.Reader, hostID string) (l allow.List) {
 	_ = l.Set(FactsOf(r, hostID)[allow.Fact]) // the words before an unknown one count
 	return l
@@ -122,7 +127,8 @@ func (f Facts) Get(name string, now time.Time) (string, bool) {
 	return value, ok
 }
 
-// recordHypervisor stores the hypervisor that new facts report, so that the leader need not search the facts of all hosts.
+// recordHypervisor stores the hypervisor that new facts report, so that the leader need not search the facts of all
+// hosts.
 func recordHypervisor(tx *state.Tx, d *model.DocumentRow, value []byte) error {
 	var facts Facts
 	_ = json.Unmarshal(value, &facts) // it was validated
@@ -142,10 +148,11 @@ func markFactsPending(tx *state.Tx, d *model.DocumentRow, previous string) error
 	row, ok := state.Edit[model.FactsRow](tx, d.HostID)
 	if !ok {
 		row = &model.FactsRow{OrgID: d.OrgID, HostID: d.HostID, Digest: previous}
-		ok = slices.ContainsFunc(state.List[model.ContextRow](tx, model.ContextsOf(d.HostID)), func(ctx *model.ContextRow) bool {
-			app, ok := state.Get[model.ApplicationRow](tx, ctx.AppID)
-			return ok && app.Document.IsTemplate()
-		})
+		ok = slices.ContainsFunc(state.List[model.ContextRow](tx, model.ContextsOf(d.HostID)),
+			func(ctx *model.ContextRow) bool {
+				app, ok := state.Get[model.ApplicationRow](tx, ctx.AppID)
+				return ok && app.Document.IsTemplate()
+			})
 	}
 	if !ok || row.Pending {
 		return nil

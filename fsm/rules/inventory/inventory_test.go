@@ -29,10 +29,16 @@ func table[T any, P interface {
 }
 
 func newFixture(t *testing.T) *fixture {
-	f := &fixture{t: t, now: time.Now().Add(time.Hour), keep: DefaultRetention(), room: 1 << 30, DB: statetest.New(t,
-		table[model.OrganizationRow](), table[model.EnvironmentRow](), table[model.HostRow](), table[model.Agent](),
-		table[model.DocumentRow](), table[model.DocumentHistory](), table[model.RunRow](), table[model.RunAnswers](),
-		table[model.DocumentVersionRow]())}
+	f := &fixture{
+		t:    t,
+		now:  time.Now().Add(time.Hour),
+		keep: DefaultRetention(),
+		room: 1 << 30,
+		DB: statetest.New(t,
+			table[model.OrganizationRow](), table[model.EnvironmentRow](), table[model.HostRow](), table[model.Agent](),
+			table[model.DocumentRow](), table[model.DocumentHistory](), table[model.RunRow](), table[model.RunAnswers](),
+			table[model.DocumentVersionRow]()),
+	}
 	f.SetClock(func() time.Time { return f.now })
 	f.must(f.Update(t.Context(), func(tx *state.Tx) error {
 		f.must(state.Put(tx, &model.OrganizationRow{ID: "o"}))
@@ -77,7 +83,9 @@ func (f *fixture) load(id string) Run {
 func (f *fixture) record(host string, a Answer) {
 	a.AgentID = host
 	a.HostID = host
-	f.must(f.Update(f.t.Context(), func(tx *state.Tx) error { return Record(tx, "o", []Answer{a.Validated()}, f.keep, f.room) }))
+	f.must(f.Update(f.t.Context(), func(tx *state.Tx) error {
+		return Record(tx, "o", []Answer{a.Validated()}, f.keep, f.room)
+	}))
 }
 
 // ask runs a command on host a an hour later, and returns the outcome of its response.
@@ -96,13 +104,15 @@ func TestOnlyAwaitedAnswersAreRecorded(t *testing.T) {
 	f.record("b", Answer{RunID: id, Command: "x", Value: []byte("2")})
 	f.record("a", Answer{Command: "x", Value: []byte("2")})
 	f.record("a", Answer{RunID: "other", Command: "x", Value: []byte("2")})
-	f.record("a", Answer{RunID: id, Command: "x", Digest: f.load(id).Hosts}) // a content of the organization that is not its own
+	// A content of the organization that is not its own.
+	f.record("a", Answer{RunID: id, Command: "x", Digest: f.load(id).Hosts})
 	if f.Local().Index() != before {
 		t.Fatal("a response that nobody waits for was recorded")
 	}
 	f.record("a", Answer{RunID: id, Command: "x", Digest: state.Digest([]byte("1")), Duration: time.Second})
 	f.record("a", Answer{RunID: id, Command: "x", Value: []byte("2")})
-	if d, _ := Get(f.Local(), "a", "x"); d.Latest.Version != 1 || d.Checked.DurationMS != 1000 || f.load(id).State != model.RunDone {
+	if d, _ := Get(f.Local(), "a", "x"); d.Latest.Version != 1 ||
+		d.Checked.DurationMS != 1000 || f.load(id).State != model.RunDone {
 		t.Errorf("after an unchanged and a repeated response: %+v, run %s", d, f.load(id).State)
 	}
 }
@@ -132,14 +142,17 @@ func TestPackageDatesOutlastRetention(t *testing.T) {
 	f := newFixture(t)
 	f.keep = Retention{Versions: 3, Age: 24 * time.Hour}
 	start := f.now
-	for _, value := range []string{`{"base":"1"}`, `{"base":"1","x":"1"}`, `{"base":"1","x":"2"}`, `{"base":"1","x":"2","y":"1"}`} {
+	for _, value := range []string{
+		`{"base":"1"}`, `{"base":"1","x":"1"}`, `{"base":"1","x":"2"}`, `{"base":"1","x":"2","y":"1"}`,
+	} {
 		f.ask("packages", value)
 	}
 	if all := slices.Collect(Versions(f.Local(), "a", "packages")); len(all) != 3 {
 		t.Errorf("versions %v, want 3", all)
 	}
 	host, _ := state.Get[model.HostRow](f.Local(), "a")
-	if v, err := FindVersion(f.Local(), host, "packages", start.Add(210*time.Minute).Format(time.RFC3339)); v.Version != 3 {
+	if v, err := FindVersion(f.Local(), host, "packages",
+		start.Add(210*time.Minute).Format(time.RFC3339)); v.Version != 3 {
 		t.Errorf("after three and a half hours: %v, %v", v, err)
 	}
 	for _, want := range []int{2, 1} {
@@ -150,7 +163,8 @@ func TestPackageDatesOutlastRetention(t *testing.T) {
 		}
 	}
 	first, dates := DatesOfPackages(f.Local(), "a")
-	if got := fmt.Sprint(first.Sub(start), dates["x"].Installed.Sub(start), dates["x"].Changed.Sub(start), len(dates)); got != "1h0m0s 2h0m0s 3h0m0s 2" {
+	if got := fmt.Sprint(first.Sub(start), dates["x"].Installed.Sub(start), dates["x"].Changed.Sub(start),
+		len(dates)); got != "1h0m0s 2h0m0s 3h0m0s 2" {
 		t.Errorf("first report, installation, change, number of dates: %s", got)
 	}
 }
@@ -187,7 +201,8 @@ func TestDiffComparesListsAndTextsByElement(t *testing.T) {
 	got, _ := Diff(
 		map[string]any{"l": []any{"a", "a", "b"}, "o": map[string]any{"k": nil}, "r": []any{"a", "b"}, "t": "1\n2\n"},
 		map[string]any{"l": []any{"b", "a"}, "o": map[string]any{"k": true}, "r": []any{"b", "a"}, "t": "1\n2\n3\n"})
-	if want := "[{l removed a <nil>} {o.k changed <nil> true} {r reordered <nil> <nil>} {t added <nil> 3}]"; fmt.Sprint(got) != want {
+	if want := "[{l removed a <nil>} {o.k changed <nil> true} {r reordered <nil> <nil>} {t added <nil> 3}]"; fmt.Sprint(
+		got) != want {
 		t.Errorf("got %v\nwant %s", got, want)
 	}
 }
@@ -196,7 +211,8 @@ func FuzzAnswerValue(f *testing.F) {
 	f.Add("facts", []byte(`{"cpus":2}`))
 	f.Add("packages", []byte(`{"a":"1"}`))
 	f.Fuzz(func(t *testing.T, command string, value []byte) {
-		if a := (Answer{Command: command, Value: value}).Validated(); (a.Value == nil) == (a.Error == "") || strings.Contains(a.Error, "\n") {
+		if a := (Answer{Command: command, Value: value}).Validated(); (a.Value == nil) == (a.Error == "") ||
+			strings.Contains(a.Error, "\n") {
 			t.Fatalf("want a value or an error of one line: %+v", a)
 		}
 	})

@@ -19,13 +19,15 @@ import (
 	"github.com/muster-hq/muster/fsm/state"
 )
 
-// Packages are the installed packages of a host, sorted by name. Hosts share the entries, so a package takes 8 bytes per host.
+// Packages are the installed packages of a host, sorted by name. Hosts share the entries, so a package takes 8 bytes
+// per host.
 type Packages []unique.Handle[installed]
 
 // installed is a package with its versions, which are separated by spaces: rpm installs several kernels under one name.
 type installed struct{ name, versions string }
 
-// UnmarshalJSON accepts an object of versions by name, or null. It builds no map, since the first question about packages decodes those of all hosts.
+// UnmarshalJSON accepts an object of versions by name, or null. It builds no map, since the first question about
+// packages decodes those of all hosts.
 func (p *Packages) UnmarshalJSON(data []byte) error {
 	in := jsontext.NewDecoder(bytes.NewBuffer(data), jsontext.AllowDuplicateNames(true)) // validateValue has refused them
 	if begin, err := in.ReadToken(); begin.Kind() == 'n' {
@@ -66,7 +68,9 @@ func PackagesOf(r state.Reader, hostID string) Packages {
 }
 
 func (p Packages) search(name string) (int, bool) {
-	return slices.BinarySearchFunc(p, name, func(h unique.Handle[installed], name string) int { return strings.Compare(h.Value().name, name) })
+	return slices.BinarySearchFunc(p, name, func(h unique.Handle[installed], name string) int {
+		return strings.Compare(h.Value().name, name)
+	})
 }
 
 // Matching returns the packages whose names match a pattern of path.Match.
@@ -118,8 +122,8 @@ type PackageDates struct {
 	Changed   time.Time `json:"changed"`
 }
 
-// DatesOfPackages returns the time of a host's first report of packages, and the dates of those that have changed since. The dates
-// outlast the versions of the document.
+// DatesOfPackages returns the time of a host's first report of packages, and the dates of those that have changed
+// since. The dates outlast the versions of the document.
 func DatesOfPackages(r state.Reader, hostID string) (first time.Time, changed map[string]PackageDates) {
 	d, ok := Get(r, hostID, model.DocumentPackages)
 	if !ok {

@@ -10,7 +10,9 @@ import (
 )
 
 func TestPackagesOfAnotherShapeAreRefused(t *testing.T) {
-	for _, text := range []string{`[]`, `"a"`, `{"a": 1}`, `{"a": ["1"]}`, `{"a": "1", "a": "2"}`, `{"a\n": "1"}`, `{"a": "1"`} {
+	for _, text := range []string{
+		`[]`, `"a"`, `{"a": 1}`, `{"a": ["1"]}`, `{"a": "1", "a": "2"}`, `{"a\n": "1"}`, `{"a": "1"`,
+	} {
 		if validateValue(model.DocumentPackages, []byte(text)) == nil {
 			t.Errorf("%s is accepted", text)
 		}

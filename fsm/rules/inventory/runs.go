@@ -107,10 +107,21 @@ func CreateRun(tx *state.Tx, orgID, command, selector string, hostIDs []string) 
 	}
 	hosts := slices.Compact(slices.Sorted(slices.Values(hostIDs)))
 	bits := (len(hosts) + 7) / 8
-	run := Run{hosts: &hosts, RunRow: &model.RunRow{
-		ID: strings.ToLower(rand.Text()[:16]), OrgID: orgID, Command: command, Selector: fmt.Sprintf("%.*s", maxSelector, selector), By: tx.Actor(),
-		Created: tx.Now(), Expires: tx.Now().Add(runExpiry), State: model.RunOpen, Answered: make([]byte, bits), Failed: make([]byte, bits),
-	}}
+	run := Run{
+		hosts: &hosts,
+		RunRow: &model.RunRow{
+			ID:       strings.ToLower(rand.Text()[:16]),
+			OrgID:    orgID,
+			Command:  command,
+			Selector: fmt.Sprintf("%.*s", maxSelector, selector),
+			By:       tx.Actor(),
+			Created:  tx.Now(),
+			Expires:  tx.Now().Add(runExpiry),
+			State:    model.RunOpen,
+			Answered: make([]byte, bits),
+			Failed:   make([]byte, bits),
+		},
+	}
 	if len(state.Keys[model.RunRow](tx, model.ObjectsOf(orgID))) >= maxRuns {
 		return Run{}, model.Errorf(model.Conflict, "the organization has started too many runs: try again in a minute")
 	}
@@ -119,7 +130,8 @@ func CreateRun(tx *state.Tx, orgID, command, selector string, hostIDs []string) 
 		return Run{}, err
 	}
 	if open >= maxOpenRuns {
-		return Run{}, model.Errorf(model.Conflict, "%d runs still wait for hosts: see muster inventory runs list, and cancel some", open)
+		return Run{}, model.Errorf(model.Conflict,
+			"%d runs still wait for hosts: see muster inventory runs list, and cancel some", open)
 	}
 	list, err := json.Marshal(hosts)
 	if err != nil {
@@ -131,8 +143,8 @@ func CreateRun(tx *state.Tx, orgID, command, selector string, hostIDs []string) 
 	return run, state.Put(tx, run.RunRow)
 }
 
-// supersede ends the runs of the same command that only wait for offline hosts of the next run. Otherwise regular runs would pile up
-// behind one dead machine. It returns how many runs stay open.
+// supersede ends the runs of the same command that only wait for offline hosts of the next run. Otherwise regular runs
+// would pile up behind one dead machine. It returns how many runs stay open.
 func supersede(tx *state.Tx, next Run) (open int, err error) {
 	r := tx.Untracked()
 	ended := 0

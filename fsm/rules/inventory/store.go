@@ -38,8 +38,10 @@ func DefaultRetention() Retention { return Retention{Versions: 100, Age: 90 * 24
 // CheckName returns Invalid unless name is valid for a command, a design document or a view, which what says.
 func CheckName(what, name string) error {
 	const alphanumeric = "abcdefghijklmnopqrstuvwxyzABCDEFGHIJKLMNOPQRSTUVWXYZ0123456789"
-	if name == "" || len(name) > 64 || !strings.Contains(alphanumeric, name[:1]) || strings.Trim(name, alphanumeric+"_-.") != "" {
-		return model.Errorf(model.Invalid, "%.70q is not the name of a %s: use up to 64 letters, digits, dots, dashes and underscores, and begin with a letter or digit", name, what)
+	if name == "" || len(name) > 64 || !strings.Contains(alphanumeric, name[:1]) ||
+		strings.Trim(name, alphanumeric+"_-.") != "" {
+		return model.Errorf(model.Invalid, "%.70q is not the name of a %s: use up to 64 letters, digits, dots, "+
+			"dashes and underscores, and begin with a letter or digit", name, what)
 	}
 	return nil
 }
@@ -118,7 +120,13 @@ func addVersion(tx *state.Tx, d *model.DocumentRow, format string, value []byte,
 		return err
 	}
 	previous := d.Latest
-	d.Latest = model.DocumentVersion{Execution: d.Checked, Version: previous.Version + 1, Format: format, Digest: digest, Size: len(value)}
+	d.Latest = model.DocumentVersion{
+		Execution: d.Checked,
+		Version:   previous.Version + 1,
+		Format:    format,
+		Digest:    digest,
+		Size:      len(value),
+	}
 	if d.Command == model.DocumentFacts {
 		if err := markFactsPending(tx, d, previous.Digest); err != nil {
 			return err
@@ -132,7 +140,14 @@ func addVersion(tx *state.Tx, d *model.DocumentRow, format string, value []byte,
 	}
 	h, ok := state.Edit[model.DocumentHistory](tx, d.History)
 	if !ok {
-		h = &model.DocumentHistory{ID: model.NewID(), OrgID: d.OrgID, Document: d.Key(), First: previous.At, Oldest: previous.Version, Latest: previous.Version}
+		h = &model.DocumentHistory{
+			ID:       model.NewID(),
+			OrgID:    d.OrgID,
+			Document: d.Key(),
+			First:    previous.At,
+			Oldest:   previous.Version,
+			Latest:   previous.Version,
+		}
 		d.History = h.ID
 		if err := state.Put(tx, h); err != nil {
 			return err

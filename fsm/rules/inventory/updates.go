@@ -21,7 +21,10 @@ type updateCounts struct {
 // UnmarshalJSON counts the updates of a document.
 func (c *updateCounts) UnmarshalJSON(data []byte) error {
 	u, err := patch.ParseUpdates(data)
-	*c = updateCounts{refreshed: u.Refreshed, HostUpdates: model.HostUpdates{State: model.UpdatesNone, Reboot: len(u.Reboot) > 0}}
+	*c = updateCounts{
+		refreshed:   u.Refreshed,
+		HostUpdates: model.HostUpdates{State: model.UpdatesNone, Reboot: len(u.Reboot) > 0},
+	}
 	for _, p := range u.Packages {
 		if p.Held == "" {
 			c.Pending++
@@ -56,7 +59,8 @@ func CountUpdates(r state.Reader, hostID string) (counts model.HostUpdates, repo
 	return counts, reported
 }
 
-// UpdatesAt returns the document updates as a host had reported it at a time. Its Error says why it may be incomplete or missing.
+// UpdatesAt returns the document updates as a host had reported it at a time. Its Error says why it may be incomplete
+// or missing.
 func UpdatesAt(r state.Reader, hostID string, at time.Time) patch.Updates {
 	oldest := 0
 	for v := range Versions(r, hostID, model.DocumentUpdates) {
@@ -92,8 +96,8 @@ func isOld(refreshed, reported, at time.Time) bool {
 // documentsPerCommit is how many documents one commit marks.
 const documentsPerCommit = 200
 
-// MarkOldUpdates gives an error to the documents updates whose index is too old at the time of the view. Summaries of hosts are cached
-// until a row changes, so they cannot read the clock themselves.
+// MarkOldUpdates gives an error to the documents updates whose index is too old at the time of the view. Summaries of
+// hosts are cached until a row changes, so they cannot read the clock themselves.
 func MarkOldUpdates(ctx context.Context, u state.Updater, view *state.View) error {
 	old := func(r state.Reader, hostID string) bool {
 		d, ok := Get(r, hostID, model.DocumentUpdates)
@@ -103,7 +107,9 @@ func MarkOldUpdates(ctx context.Context, u state.Updater, view *state.View) erro
 		c := decodedRow[updateCounts](r, d)
 		return c != nil && c.State != model.UpdatesUnknown && isOld(c.refreshed, d.Latest.At, view.Now())
 	}
-	due := slices.DeleteFunc(state.List[model.Agent](view, model.AllAgents), func(a *model.Agent) bool { return !old(view, a.HostID) })
+	due := slices.DeleteFunc(state.List[model.Agent](view, model.AllAgents), func(a *model.Agent) bool {
+		return !old(view, a.HostID)
+	})
 	for agents := range slices.Chunk(due, documentsPerCommit) {
 		err := u.Update(ctx, func(tx *state.Tx) error {
 			for _, a := range agents {

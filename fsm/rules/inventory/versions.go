@@ -14,7 +14,8 @@ import (
 	"github.com/muster-hq/muster/fsm/state"
 )
 
-// A version is stored as a difference if that has at most smallDelta bytes, or at most an eighth of the value and maxDelta.
+// A version is stored as a difference if that has at most smallDelta bytes, or at most an eighth of the value and
+// maxDelta.
 const (
 	smallDelta = 512
 	maxDelta   = 8 << 10
@@ -61,7 +62,8 @@ func oldestVersion(r state.Reader, d *model.DocumentRow) model.DocumentVersion {
 	return d.Latest
 }
 
-// Content returns the JSON of a version of a document, or nil if it is not kept. It fails if the stored difference is damaged.
+// Content returns the JSON of a version of a document, or nil if it is not kept. It fails if the stored difference is
+// damaged.
 func Content(r state.Reader, hostID, command string, number int) ([]byte, error) {
 	d, ok := Get(r, hostID, command)
 	if !ok {
@@ -119,7 +121,8 @@ func archive(tx *state.Tx, h *model.DocumentHistory, v model.DocumentVersion) er
 // makeDelta compresses a value with another one as dictionary.
 func makeDelta(base, value []byte) ([]byte, error) {
 	window := max(1<<bits.Len(uint(len(base)+len(value))), zstd.MinWindowSize)
-	enc, err := zstd.NewWriter(nil, zstd.WithEncoderDictRaw(0, base), zstd.WithEncoderLevel(zstd.SpeedFastest), zstd.WithWindowSize(window),
+	enc, err := zstd.NewWriter(nil, zstd.WithEncoderDictRaw(0, base),
+		zstd.WithEncoderLevel(zstd.SpeedFastest), zstd.WithWindowSize(window),
 		zstd.WithEncoderConcurrency(1), zstd.WithLowerEncoderMem(true), zstd.WithEncoderCRC(false))
 	if err != nil {
 		return nil, fmt.Errorf("create the encoder of a difference: %w", err)
@@ -129,7 +132,8 @@ func makeDelta(base, value []byte) ([]byte, error) {
 
 // applyDelta is the reverse of makeDelta.
 func applyDelta(base, delta []byte) ([]byte, error) {
-	dec, err := zstd.NewReader(nil, zstd.WithDecoderDictRaw(0, base), zstd.WithDecoderConcurrency(1), zstd.WithDecoderMaxMemory(4*maxValue))
+	dec, err := zstd.NewReader(nil, zstd.WithDecoderDictRaw(0, base), zstd.WithDecoderConcurrency(1),
+		zstd.WithDecoderMaxMemory(4*maxValue))
 	if err != nil {
 		return nil, fmt.Errorf("create the decoder of a difference: %w", err)
 	}
@@ -139,11 +143,12 @@ func applyDelta(base, delta []byte) ([]byte, error) {
 
 // exceeded reports whether the oldest version of a history is beyond the retention.
 func (k Retention) exceeded(h *model.DocumentHistory, now time.Time) bool {
-	return h.Oldest < h.Latest && (h.Latest-h.Oldest >= k.Versions || h.Size > maxHistorySize || now.Sub(h.Replaced) > k.Age)
+	return h.Oldest < h.Latest &&
+		(h.Latest-h.Oldest >= k.Versions || h.Size > maxHistorySize || now.Sub(h.Replaced) > k.Age)
 }
 
-// trim deletes the oldest version of a history while due returns true, but at most a number of them. It returns how many it deleted.
-// The caller puts h.
+// trim deletes the oldest version of a history while due returns true, but at most a number of them. It returns how
+// many it deleted. The caller puts h.
 func trim(tx *state.Tx, h *model.DocumentHistory, most int, due func() bool) (deleted int) {
 	for ; deleted < most && h.Oldest < h.Latest && due(); deleted++ {
 		if row, ok := state.Get[model.DocumentVersionRow](tx, model.DocumentVersionKey(h.ID, h.Oldest)); ok {

@@ -54,7 +54,8 @@ func TestOldVersionsAreSmallDifferencesThatSurviveTheirBase(t *testing.T) {
 		}
 		if state.HasContent(f.Local(), "o", v.Digest) {
 			whole++
-		} else if row, _ := state.Get[model.DocumentVersionRow](f.Local(), model.DocumentVersionKey(d.History, v.Version)); len(row.Delta) > 100 {
+		} else if row, _ := state.Get[model.DocumentVersionRow](f.Local(),
+			model.DocumentVersionKey(d.History, v.Version)); len(row.Delta) > 100 {
 			t.Errorf("the difference of version %d has %d bytes", v.Version, len(row.Delta))
 		}
 	}
@@ -64,7 +65,9 @@ func TestOldVersionsAreSmallDifferencesThatSurviveTheirBase(t *testing.T) {
 	if state.HasContent(f.Local(), "o", state.Digest([]byte(value(1)))) {
 		t.Error("the first version is kept, although no difference needs it")
 	}
-	if cost := f.Measure(func() { f.must(CleanVersions(t.Context(), f, f.Local(), f.keep)) }); cost.Reads["documentversion"]+cost.Commits != 0 {
+	if cost := f.Measure(func() {
+		f.must(CleanVersions(t.Context(), f, f.Local(), f.keep))
+	}); cost.Reads["documentversion"]+cost.Commits != 0 {
 		t.Errorf("cleaning without old versions: %+v", cost)
 	}
 }
@@ -89,7 +92,8 @@ func TestVersionsOfDeletedDocumentAreHiddenAndThenDeleted(t *testing.T) {
 	f.must(f.Update(t.Context(), func(tx *state.Tx) error { return Delete(tx, h, "x") }))
 	put(-1, -2)
 	for range 2 {
-		if first, err := Content(f.Local(), "a", "x", 1); string(first) != "-1" || err != nil || len(slices.Collect(Versions(f.Local(), "a", "x"))) != 2 {
+		if first, err := Content(f.Local(), "a", "x", 1); string(first) != "-1" || err != nil ||
+			len(slices.Collect(Versions(f.Local(), "a", "x"))) != 2 {
 			t.Errorf("the new document begins with %s, %v", first, err)
 		}
 		f.must(CleanVersions(t.Context(), f, f.Local(), f.keep))

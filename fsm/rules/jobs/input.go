@@ -41,18 +41,22 @@ func comoditAction(name string) (action rollout.Action, verb string, err error) 
 			}
 		}
 	}
-	return action, "", model.Errorf(model.Conflict, "this server does not know the action %q: use one of %s", name, strings.Join(known, ", "))
+	return action, "", model.Errorf(model.Conflict, "this server does not know the action %q: use one of %s",
+		name, strings.Join(known, ", "))
 }
 
-// runOnInput does a ComodIT job's action at once. It returns the rollout of its changes, or nil. A host that the actor may not change is
-// reported like one that does not exist.
-func (w World) runOnInput(tx *state.Tx, j *model.JobRow, actor model.JobActor, waves model.Waves) (*model.RolloutRow, error) {
+// runOnInput does a ComodIT job's action at once. It returns the rollout of its changes, or nil. A host that the actor
+// may not change is reported like one that does not exist.
+func (w World) runOnInput(
+	tx *state.Tx, j *model.JobRow, actor model.JobActor, waves model.Waves,
+) (*model.RolloutRow, error) {
 	t, err := model.ParseJobInput(j.Document.Input)
 	if err != nil {
 		return nil, err
 	}
 	if own := lookup.OrganizationName(tx, j.OrgID); t.Organization != own {
-		return nil, model.Errorf(model.Conflict, "input names organization %q: a job acts within its own, %q", t.Organization, own)
+		return nil, model.Errorf(model.Conflict, "input names organization %q: a job acts within its own, %q",
+			t.Organization, own)
 	}
 	action, verb, err := comoditAction(j.Document.Action)
 	if err != nil {
@@ -60,7 +64,8 @@ func (w World) runOnInput(tx *state.Tx, j *model.JobRow, actor model.JobActor, w
 	}
 	h := Target(tx, j)
 	if h == nil || !w.May(tx, actor, h, action.Right) {
-		return nil, model.Errorf(model.NotFound, "there is no host %s/%s that %s may change", t.Environment, t.Host, actor.Name)
+		return nil, model.Errorf(model.NotFound, "there is no host %s/%s that %s may change",
+			t.Environment, t.Host, actor.Name)
 	}
 	switch model.JobAction(j.Document.Action) {
 	case model.JobRunHandler:
@@ -75,7 +80,12 @@ func (w World) runOnInput(tx *state.Tx, j *model.JobRow, actor model.JobActor, w
 	if err != nil {
 		return nil, err
 	}
-	if _, err := w.Actions.Do(tx, h, model.HostAction{Action: action.Name, Verb: verb, Application: t.Application, Handler: t.Handler}); err != nil {
+	if _, err := w.Actions.Do(tx, h, model.HostAction{
+		Action:      action.Name,
+		Verb:        verb,
+		Application: t.Application,
+		Handler:     t.Handler,
+	}); err != nil {
 		return nil, err
 	}
 	ro := orchestrate.NewRollout(tx, j.OrgID)

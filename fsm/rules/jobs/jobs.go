@@ -1,5 +1,6 @@
-// Package jobs has the rules of jobs: actions on hosts at a date or by a cron expression. A job runs with the rights of its actor, who is
-// the user or key that last changed its work. It acts on the hosts of a selector or, as in ComodIT, on the one host in its input.
+// Package jobs has the rules of jobs: actions on hosts at a date or by a cron expression. A job runs with the rights of
+// its actor, who is the user or key that last changed its work. It acts on the hosts of a selector or, as in ComodIT,
+// on the one host in its input.
 package jobs
 
 import (
@@ -56,7 +57,8 @@ func newJob(orgID string, doc model.Job) *model.JobRow {
 	return &model.JobRow{Object: model.NewObject(orgID, orgID, doc.Name), Document: doc}
 }
 
-// Create creates a job. Call Check afterwards. Errors: NotFound (the organization), Invalid, Conflict (the name is taken).
+// Create creates a job. Call Check afterwards. Errors: NotFound (the organization), Invalid, Conflict (the name is
+// taken).
 func Create(tx *state.Tx, orgID string, doc model.Job, actor model.JobActor) (*model.JobRow, error) {
 	if _, err := lookup.OrganizationByID(tx, orgID); err != nil {
 		return nil, err
@@ -71,16 +73,18 @@ func Create(tx *state.Tx, orgID string, doc model.Job, actor model.JobActor) (*m
 // dateTolerance is how far in the past the date of a job may be, so that a client can ask for the current time.
 const dateTolerance = time.Minute
 
-// checkNotPast returns Invalid if a job without a cron expression got a date in the past. wasDue is its next run before the write.
+// checkNotPast returns Invalid if a job without a cron expression got a date in the past. wasDue is its next run before
+// the write.
 func checkNotPast(tx *state.Tx, j *model.JobRow, wasDue time.Time) error {
 	if j.Document.Cron != "" || j.Next.IsZero() || j.Next.Equal(wasDue) || j.Next.After(tx.Now().Add(-dateTolerance)) {
 		return nil
 	}
-	return model.Errorf(model.Invalid, "date is %s, which is past, and there is no cron: give a time in the future, or run the job by hand", j.Document.Date)
+	return model.Errorf(model.Invalid,
+		"date is %s, which is past, and there is no cron: give a time in the future, or run the job by hand", j.Document.Date)
 }
 
-// Import creates a job in an organization that is being imported. The job does not run before the import ends. A single run whose date
-// has passed is dropped, since it may have happened in the original. The errors are those of Create.
+// Import creates a job in an organization that is being imported. The job does not run before the import ends. A single
+// run whose date has passed is dropped, since it may have happened in the original. The errors are those of Create.
 func Import(tx *state.Tx, orgID string, doc model.Job, actor model.JobActor) error {
 	j := newJob(orgID, doc)
 	err := putJob(tx, j, actor, "")
@@ -117,7 +121,8 @@ func putJob(tx *state.Tx, j *model.JobRow, actor model.JobActor, oldName string)
 	return state.Put(tx, j)
 }
 
-// validateAction checks the action of a job with a selector. A job without one may have an unknown action, as in ComodIT.
+// validateAction checks the action of a job with a selector. A job without one may have an unknown action, as in
+// ComodIT.
 func validateAction(doc *model.Job) error {
 	if doc.Query != "" {
 		_, err := rollout.ParseAction(doc.Action, doc.Arguments)
@@ -129,8 +134,8 @@ func validateAction(doc *model.Job) error {
 	return nil
 }
 
-// Update changes the fields in patch, as an actor. Call Check afterwards, which decides whose rights the job has. The errors are those
-// of Create.
+// Update changes the fields in patch, as an actor. Call Check afterwards, which decides whose rights the job has. The
+// errors are those of Create.
 func Update(tx *state.Tx, orgID, name string, patch []byte, actor model.JobActor) (*model.JobRow, error) {
 	found, err := ByName(tx, orgID, name)
 	if err != nil {

@@ -42,7 +42,12 @@ func TestJobRunsOnceWhenItIsDue(t *testing.T) {
 	w.DB.SetClock(func() time.Time { return now })
 	w.App(rulestest.WebApp)
 	h := w.Host("h1", "web")
-	doc := model.Job{Name: "rebuild", Action: string(model.JobRebuildHost), Input: "organizations/Demo/environments/Default/hosts/h1", Date: model.FormatTime(now.Add(time.Hour))}
+	doc := model.Job{
+		Name:   "rebuild",
+		Action: string(model.JobRebuildHost),
+		Input:  "organizations/Demo/environments/Default/hosts/h1",
+		Date:   model.FormatTime(now.Add(time.Hour)),
+	}
 	w.Do(func(tx *state.Tx) error {
 		_, err := jobs.Create(tx, w.Org, doc, model.JobActor{Name: "ann"})
 		return err
@@ -70,7 +75,12 @@ func TestJobRunsOnceWhenItIsDue(t *testing.T) {
 func TestJobWithADateThatHasPassedIsRefused(t *testing.T) {
 	t.Parallel()
 	w := rulestest.New(t)
-	doc := model.Job{Name: "late", Action: string(model.JobRebuildHost), Input: "organizations/Demo/environments/Default/hosts/h1", Date: "2001-01-01T00:00:00.000+0000"}
+	doc := model.Job{
+		Name:   "late",
+		Action: string(model.JobRebuildHost),
+		Input:  "organizations/Demo/environments/Default/hosts/h1",
+		Date:   "2001-01-01T00:00:00.000+0000",
+	}
 	w.Refused(model.Invalid, "which is past", func(tx *state.Tx) error {
 		_, err := jobs.Create(tx, w.Org, doc, model.JobActor{})
 		return err

@@ -7,14 +7,17 @@ import (
 	"github.com/muster-hq/muster/fsm/state"
 )
 
-// runProcedure starts the orchestration or the pipeline in a job's input, and notes the run in j. Like a job with a selector, it does not
-// pass a run that has stopped. The rollout is nil for a pipeline.
-func (w World) runProcedure(tx *state.Tx, j *model.JobRow, actor model.JobActor, waves model.Waves) (*model.RolloutRow, model.Plan, error) {
+// runProcedure starts the orchestration or the pipeline in a job's input, and notes the run in j. Like a job with a
+// selector, it does not pass a run that has stopped. The rollout is nil for a pipeline.
+func (w World) runProcedure(
+	tx *state.Tx, j *model.JobRow, actor model.JobActor, waves model.Waves,
+) (*model.RolloutRow, model.Plan, error) {
 	if err := checkEnded(tx.Before(), j); err != nil {
 		return nil, model.Plan{}, err
 	}
 	if now, open := rollout.PipelineStateOf(tx.Before(), j.OrgID, j.PipelineRun); open {
-		return nil, model.Plan{}, model.Errorf(model.Conflict, "the last run of its pipeline, %s, is %s: let it end, or cancel it", j.PipelineRun, now)
+		return nil, model.Plan{}, model.Errorf(model.Conflict,
+			"the last run of its pipeline, %s, is %s: let it end, or cancel it", j.PipelineRun, now)
 	}
 	o, p, err := procedureOf(tx, j)
 	switch {
@@ -47,8 +50,8 @@ func procedureOf(r state.Reader, j *model.JobRow) (o *model.OrchestrationRow, p 
 	return o, p, err
 }
 
-// checkProcedure returns Invalid if the orchestration or pipeline of a job does not exist, and Forbidden if its actor may not run it. Its
-// hosts may come later, so other errors are left to each run.
+// checkProcedure returns Invalid if the orchestration or pipeline of a job does not exist, and Forbidden if its actor
+// may not run it. Its hosts may come later, so other errors are left to each run.
 func (w World) checkProcedure(tx *state.Tx, j *model.JobRow) error {
 	o, p, err := procedureOf(tx, j)
 	if err != nil {

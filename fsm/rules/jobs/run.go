@@ -20,7 +20,8 @@ type World struct {
 	Actions rollout.World
 	// May reports whether an actor has a right at a host.
 	May func(r state.Reader, actor model.JobActor, h *model.HostRow, right model.Right) bool
-	// Select returns the selected hosts that the actor may read. Errors: Invalid, Forbidden (the actor may not do the action on one).
+	// Select returns the selected hosts that the actor may read. Errors: Invalid, Forbidden (the actor may not do the
+	// action on one).
 	Select func(tx *state.Tx, req Request) (Selection, error)
 	// Compare compares the rights of the editor of a job with those of its actor.
 	Compare func(r state.Reader, orgID string, editor, actor model.JobActor) Comparison
@@ -73,11 +74,12 @@ func ScheduleEarlier(tx *state.Tx, id string) error {
 	return state.Put(tx, j)
 }
 
-// RunDue runs a job and schedules its next run in one transaction, so that each run happens once. It does nothing if the job is not due.
-// Missed runs are not repeated. After an error, call FailDue in another transaction.
+// RunDue runs a job and schedules its next run in one transaction, so that each run happens once. It does nothing if
+// the job is not due. Missed runs are not repeated. After an error, call FailDue in another transaction.
 func RunDue(tx *state.Tx, id string, w World) error {
 	j, ok := state.Edit[model.JobRow](tx, id)
-	if !ok || j.Next.IsZero() || j.Next.After(tx.Now()) || !lookup.OrganizationThere(tx, j.OrgID) || lookup.Suspended(tx, j.OrgID) {
+	if !ok || j.Next.IsZero() || j.Next.After(tx.Now()) ||
+		!lookup.OrganizationThere(tx, j.OrgID) || lookup.Suspended(tx, j.OrgID) {
 		return nil
 	}
 	tx.SetActor("job " + j.Name)
@@ -113,9 +115,12 @@ func reschedule(tx *state.Tx, j *model.JobRow, failure string) error {
 	return state.Put(tx, j)
 }
 
-// Run runs a job now with the rights of actor, whatever its schedule. The fields of waves that are set replace the job's. It returns the
-// rollout, or nil, and in a dry run what rollout.World.Start found. Errors: NotFound (the job), Forbidden, Conflict, Invalid.
-func Run(tx *state.Tx, id string, actor model.JobActor, waves model.Waves, w World) (*model.RolloutRow, model.Plan, error) {
+// Run runs a job now with the rights of actor, whatever its schedule. The fields of waves that are set replace the
+// job's. It returns the rollout, or nil, and in a dry run what rollout.World.Start found. Errors: NotFound (the job),
+// Forbidden, Conflict, Invalid.
+func Run(
+	tx *state.Tx, id string, actor model.JobActor, waves model.Waves, w World,
+) (*model.RolloutRow, model.Plan, error) {
 	j, ok := state.Edit[model.JobRow](tx, id)
 	if !ok {
 		return nil, model.Plan{}, model.Errorf(model.NotFound, "there is no such job")
@@ -134,7 +139,9 @@ func Run(tx *state.Tx, id string, actor model.JobActor, waves model.Waves, w Wor
 }
 
 // run does the action of a job, and notes its rollout in j.
-func (w World) run(tx *state.Tx, j *model.JobRow, actor model.JobActor, waves model.Waves) (ro *model.RolloutRow, found model.Plan, err error) {
+func (w World) run(
+	tx *state.Tx, j *model.JobRow, actor model.JobActor, waves model.Waves,
+) (ro *model.RolloutRow, found model.Plan, err error) {
 	gate.Declare(tx, nil, workOf(&j.Document))
 	gate.WrittenBy(tx, j.Editor)
 	switch {
@@ -161,7 +168,8 @@ func record(tx *state.Tx, j *model.JobRow, failure string) error {
 	j.LastRun = tx.Now()
 	j.Error = failure
 	j.Runs = j.Runs + 1
-	what := fmt.Sprintf("job %s: %s %s", j.Name, j.Document.Action, model.PlainText(cmp.Or(j.Document.Input, j.Document.Query)))
+	what := fmt.Sprintf("job %s: %s %s",
+		j.Name, j.Document.Action, model.PlainText(cmp.Or(j.Document.Input, j.Document.Query)))
 	if failure == "" {
 		return notify.Log(tx, model.OtherLogOf(j.OrgID), "", "", what+" was run"+orchestrate.AskedBy(tx))
 	}

@@ -172,7 +172,8 @@ func TestJobWithoutMatchingHostsIsSkippedAndFollowsRenames(t *testing.T) {
 	s.Do(s.create(`"cron": "* * * * *", "q": "state:drifted", ` + restartNginx))
 	s.runDue()
 	s.Do(func(tx *state.Tx) error {
-		return rulestest.Err(orchestrate.UpdateApplication(tx, s.Org, s.AppID, []byte(`{"name": "site"}`), orchestrate.Trigger{}))
+		return rulestest.Err(orchestrate.UpdateApplication(tx, s.Org, s.AppID,
+			[]byte(`{"name": "site"}`), orchestrate.Trigger{}))
 	})
 	s.expectJob(`"lastResult":"skipped"`, `"application":"site"`)
 }
@@ -237,7 +238,8 @@ func TestJobRunsOnceAfterASuspension(t *testing.T) {
 	s.Do(rulestest.Suspend(s.Org))
 	s.Advance(3 * 366 * 24 * time.Hour)
 	s.runDue()
-	s.Do(func(tx *state.Tx) error { return jobs.RunDue(tx, s.job().ID, s.world()) }) // the leader has found it due just before
+	// The leader has found it due just before.
+	s.Do(func(tx *state.Tx) error { return jobs.RunDue(tx, s.job().ID, s.world()) })
 	if runs := s.job().Runs; runs != 0 {
 		t.Fatalf("%d runs during the suspension", runs)
 	}

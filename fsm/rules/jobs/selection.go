@@ -26,7 +26,9 @@ type Selection struct {
 }
 
 // selectHosts returns the action of a job and its hosts. Errors: Invalid, Forbidden.
-func (w World) selectHosts(tx *state.Tx, j *model.JobRow, actor model.JobActor) (req Request, selected Selection, err error) {
+func (w World) selectHosts(
+	tx *state.Tx, j *model.JobRow, actor model.JobActor,
+) (req Request, selected Selection, err error) {
 	req = Request{OrgID: j.OrgID, Actor: actor, Q: j.Document.Query, Canary: j.Document.Canary}
 	if req.Action, err = rollout.ParseAction(j.Document.Action, j.Document.Arguments); err != nil {
 		return req, selected, err
@@ -37,8 +39,9 @@ func (w World) selectHosts(tx *state.Tx, j *model.JobRow, actor model.JobActor) 
 	return req, selected, checkNoSecrets(tx.Before(), j.OrgID, req.Action, selected.Hosts)
 }
 
-// Check decides whose rights a job has that tx has written, and returns the error that it would get on its selection if it ran now. It
-// accepts an update that leaves the work as it was, so that a job that has become impossible can still be disabled. Errors: Invalid, Forbidden, Conflict.
+// Check decides whose rights a job has that tx has written, and returns the error that it would get on its selection if
+// it ran now. It accepts an update that leaves the work as it was, so that a job that has become impossible can still
+// be disabled. Errors: Invalid, Forbidden, Conflict.
 func Check(tx *state.Tx, j *model.JobRow, w World) error {
 	old, existed := state.Get[model.JobRow](tx.Before(), j.ID)
 	if existed && old.Actor != j.Actor {
@@ -58,7 +61,9 @@ func Check(tx *state.Tx, j *model.JobRow, w World) error {
 	if err != nil {
 		return err
 	}
-	if selected.CanaryID != "" && !slices.ContainsFunc(selected.Hosts, func(h *model.HostRow) bool { return h.ID == selected.CanaryID }) {
+	if selected.CanaryID != "" && !slices.ContainsFunc(selected.Hosts, func(h *model.HostRow) bool {
+		return h.ID == selected.CanaryID
+	}) {
 		return model.Errorf(model.Invalid, "canary: that host is not selected: name one that is")
 	}
 	if len(selected.Hosts) == 0 { // hosts may match later, so the arguments are tried on the others
@@ -72,18 +77,22 @@ func Check(tx *state.Tx, j *model.JobRow, w World) error {
 	return w.Actions.Check(tx, j.OrgID, &req.Action, selected.Hosts)
 }
 
-// handOver decides whose rights a job has after an edit by another than its actor. The editor's count only for work that the editor has
-// written, so nobody lends them by enabling a job. Error: Forbidden, unless the editor has the actor's rights or only disables the job.
+// handOver decides whose rights a job has after an edit by another than its actor. The editor's count only for work
+// that the editor has written, so nobody lends them by enabling a job. Error: Forbidden, unless the editor has the
+// actor's rights or only disables the job.
 func (w World) handOver(tx *state.Tx, old, j *model.JobRow) error {
 	editor := j.Actor
 	rights := w.Compare(tx, j.OrgID, j.Actor, old.Actor)
 	switch {
 	case onlyDisables(old.Document, j.Document):
 	case rights.Orphaned && !rights.Admin:
-		return model.Errorf(model.Forbidden, "job %q is that of %s, who may no longer edit jobs: ask an administrator to take it over, or disable or delete it", old.Name, old.Actor.Name)
+		return model.Errorf(model.Forbidden,
+			"job %q is that of %s, who may no longer edit jobs: ask an administrator to take it over, or disable or delete it",
+			old.Name, old.Actor.Name)
 	case !rights.Orphaned && !rights.Covers:
-		return model.Errorf(model.Forbidden, "job %q runs with the rights of %s, which reach further than those of %s: ask them to edit it, "+
-			"or create a job of your own; you can disable it", old.Name, old.Actor.Name, editor.Name)
+		return model.Errorf(model.Forbidden,
+			"job %q runs with the rights of %s, which reach further than those of %s: ask them to edit it, "+
+				"or create a job of your own; you can disable it", old.Name, old.Actor.Name, editor.Name)
 	case rights.Orphaned || !sameWork(&old.Document, &j.Document):
 		return nil
 	}
@@ -107,7 +116,8 @@ func workOf(j *model.Job) []byte {
 	return model.ToJSON([]any{j.Action, j.Arguments, j.Input, j.Query, j.Canary, j.Check})
 }
 
-// checkNoSecrets returns Invalid if an action has the value of a secret setting, since all readers of the organization see jobs.
+// checkNoSecrets returns Invalid if an action has the value of a secret setting, since all readers of the organization
+// see jobs.
 func checkNoSecrets(r state.Reader, orgID string, a model.HostAction, hosts []*model.HostRow) error {
 	settings := a.Settings
 	if len(a.Value) > 0 {
@@ -127,14 +137,17 @@ func checkNoSecrets(r state.Reader, orgID string, a model.HostAction, hosts []*m
 			return ok && model.ParseSecrecy(row.Schema) != nil
 		}
 		if declared[s.Key] != nil || model.ParseSecrecy(s.Schema) != nil || slices.ContainsFunc(hosts, marked) {
-			return model.Errorf(model.Invalid, "setting %.80q is secret, and all readers of the organization see jobs: set it with muster setting set", s.Key)
+			return model.Errorf(model.Invalid,
+				"setting %.80q is secret, and all readers of the organization see jobs: set it with muster setting set", s.Key)
 		}
 	}
 	return nil
 }
 
 // runOnSelection begins the rollout of a job. It returns nil if no host matches.
-func (w World) runOnSelection(tx *state.Tx, j *model.JobRow, actor model.JobActor, waves model.Waves) (*model.RolloutRow, model.Plan, error) {
+func (w World) runOnSelection(
+	tx *state.Tx, j *model.JobRow, actor model.JobActor, waves model.Waves,
+) (*model.RolloutRow, model.Plan, error) {
 	// Another rollout would pass the canary or the limit of failures that stopped the last one.
 	if err := checkEnded(tx.Before(), j); err != nil {
 		return nil, model.Plan{}, err
@@ -144,10 +157,15 @@ func (w World) runOnSelection(tx *state.Tx, j *model.JobRow, actor model.JobActo
 		return nil, model.Plan{}, err
 	}
 	waves = model.Waves{
-		Batch: cmp.Or(waves.Batch, j.Document.Batch), MaxFailures: cmp.Or(waves.MaxFailures, j.Document.MaxFailures),
-		Canary: cmp.Or(waves.Canary, selected.CanaryID), Check: cmp.Or(waves.Check, j.Document.Check), Soak: cmp.Or(waves.Soak, j.Document.Soak), Author: actor,
+		Batch:       cmp.Or(waves.Batch, j.Document.Batch),
+		MaxFailures: cmp.Or(waves.MaxFailures, j.Document.MaxFailures),
+		Canary:      cmp.Or(waves.Canary, selected.CanaryID),
+		Check:       cmp.Or(waves.Check, j.Document.Check),
+		Soak:        cmp.Or(waves.Soak, j.Document.Soak),
+		Author:      actor,
 	}
-	ro, found, err := w.Actions.Start(tx, j.OrgID, model.ActionRequest{HostAction: req.Action, Q: req.Q}, selected.Hosts, waves)
+	ro, found, err := w.Actions.Start(tx, j.OrgID,
+		model.ActionRequest{HostAction: req.Action, Q: req.Q}, selected.Hosts, waves)
 	found.Waves.Canary = req.Canary
 	return ro, found, err
 }

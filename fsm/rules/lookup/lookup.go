@@ -18,7 +18,8 @@ type object[T any] interface {
 	Base() *model.Object
 }
 
-// ByName finds an object of an organization, or of another owner, whose organization is then for the caller to check. Error: NotFound.
+// ByName finds an object of an organization, or of another owner, whose organization is then for the caller to check.
+// Error: NotFound.
 func ByName[T any, P object[T]](r state.Reader, ownerID, name string) (*T, error) {
 	row, ok := state.Find[T, P](r, model.ObjectNamed(ownerID, name))
 	if !ok {
@@ -96,12 +97,15 @@ func OrganizationByAccessKey(r state.Reader, accessKey string) (*model.Organizat
 // Organizations lists all organizations by name, but for those that are still being imported. Who may see which is for
 // the caller to say.
 func Organizations(r state.Reader) []*model.OrganizationRow {
-	all := slices.DeleteFunc(state.List[model.OrganizationRow](r, model.AllOrganizations), func(o *model.OrganizationRow) bool { return o.Importing != nil })
+	all := slices.DeleteFunc(state.List[model.OrganizationRow](r, model.AllOrganizations),
+		func(o *model.OrganizationRow) bool {
+			return o.Importing != nil
+		})
 	return SortedByName(all, func(o *model.OrganizationRow) string { return o.Name })
 }
 
-// ResizedOrganizations advances a cursor to a view. It returns the ids of the organizations that were written on the way, or have got or
-// lost a host. If that is not known, it returns all that exist, and false.
+// ResizedOrganizations advances a cursor to a view. It returns the ids of the organizations that were written on the
+// way, or have got or lost a host. If that is not known, it returns all that exist, and false.
 func ResizedOrganizations(v *state.View, events *state.EventCursor) (ids []string, known bool) {
 	known = events.Advance(v, func(e *state.Event) {
 		if e.Kind == "host.created" || e.Kind == "host.deleted" || strings.HasPrefix(e.Kind, "organization.") {
@@ -187,7 +191,9 @@ func PlatformOf(r state.Reader, orgID, hostID string) (*model.PlatformContextRow
 }
 
 // DistributionOf gives the distribution of a host and its context. Error: NotFound (the host, or it has none).
-func DistributionOf(r state.Reader, orgID, hostID string) (*model.DistributionContextRow, *model.DistributionRow, error) {
+func DistributionOf(
+	r state.Reader, orgID, hostID string,
+) (*model.DistributionContextRow, *model.DistributionRow, error) {
 	if _, err := ByID[model.HostRow](r, orgID, hostID); err != nil {
 		return nil, nil, err
 	}
@@ -221,7 +227,8 @@ func FindAnyFile(k model.TemplatedRow, name string) (*model.File, error) {
 
 // HostgroupsOf lists the groups that a host is in by name.
 func HostgroupsOf(r state.Reader, hostID string) []*model.HostgroupRow {
-	return SortedByName(state.List[model.HostgroupRow](r, model.HostgroupsOfHost(hostID)), func(g *model.HostgroupRow) string { return g.Name })
+	return SortedByName(state.List[model.HostgroupRow](r, model.HostgroupsOfHost(hostID)),
+		func(g *model.HostgroupRow) string { return g.Name })
 }
 
 // OrganizationName returns the name of an organization, or "" if it does not exist.

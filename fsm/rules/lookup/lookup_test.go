@@ -50,7 +50,8 @@ func TestSameNamesInTwoOrganizations(t *testing.T) {
 		t.Errorf("a setting of the other organization set off %s", got)
 	}
 	for _, doc := range []any{
-		lookup.All[model.EnvironmentRow](w.DB.Local(), mine), lookup.All[model.ApplicationRow](w.DB.Local(), mine), lookup.Hosts(w.DB.Local(), mine, env),
+		lookup.All[model.EnvironmentRow](w.DB.Local(), mine), lookup.All[model.ApplicationRow](w.DB.Local(), mine),
+		lookup.Hosts(w.DB.Local(), mine, env),
 	} {
 		text, err := json.Marshal(doc)
 		if err != nil || bytes.Contains(text, []byte(other)) {
@@ -97,7 +98,8 @@ func TestDeletingObjectsAreNotFound(t *testing.T) {
 	kept := w.Environment("Kept")
 	w.Do(func(tx *state.Tx) error { return orchestrate.MarkEnvironmentDeleted(tx, w.Org, w.Env) })
 	w.ExpectError(rulestest.Err(lookup.EnvironmentByID(w.DB.Local(), w.Org, w.Env)), model.NotFound, "environment")
-	w.ExpectError(rulestest.Err(lookup.ByName[model.EnvironmentRow](w.DB.Local(), w.Org, "Default")), model.NotFound, `"Default"`)
+	w.ExpectError(rulestest.Err(lookup.ByName[model.EnvironmentRow](w.DB.Local(), w.Org, "Default")),
+		model.NotFound, `"Default"`)
 	w.Must(rulestest.Err(lookup.EnvironmentByID(w.DB.Local(), w.Org, kept)))
 
 	w.Do(func(tx *state.Tx) error { return orchestrate.MarkOrganizationDeleted(tx, w.Org) })

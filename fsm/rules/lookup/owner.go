@@ -5,7 +5,8 @@ import (
 	"github.com/muster-hq/muster/fsm/state"
 )
 
-// OwnerPath is the address of an owner without leading slash, such as organizations/o/environments/e; "" when it is gone.
+// OwnerPath is the address of an owner without leading slash, such as organizations/o/environments/e; "" when it is
+// gone.
 func OwnerPath(r state.Reader, o model.Owner) string {
 	row, ok := state.GetRow(r, string(o.Level), o.ID)
 	if !ok {
@@ -28,8 +29,8 @@ func AttachedHost(r state.Reader, o model.Owner) (string, bool) {
 	return "", false
 }
 
-// TemplatedOfOwner is the application, platform or distribution whose parameters the settings of an owner may stand for; nil
-// for owners of settings for all.
+// TemplatedOfOwner is the application, platform or distribution whose parameters the settings of an owner may stand
+// for; nil for owners of settings for all.
 func TemplatedOfOwner(r state.Reader, o model.Owner) model.TemplatedRow {
 	id := ""
 	switch o.Level {
@@ -61,7 +62,8 @@ func TemplatedOfOwner(r state.Reader, o model.Owner) model.TemplatedRow {
 // hasOwnParameters says whether the settings of an owner stand for parameters of one thing only.
 func hasOwnParameters(o model.Owner) bool {
 	switch o.Level {
-	case model.LevelContext, model.LevelPlatformContext, model.LevelDistributionContext, model.LevelPlatform, model.LevelDistribution:
+	case model.LevelContext, model.LevelPlatformContext, model.LevelDistributionContext,
+		model.LevelPlatform, model.LevelDistribution:
 		return true
 	}
 	return false

@@ -14,8 +14,8 @@ type Place struct {
 	EnvID, HostID string // the environment and host that it is, or is in
 }
 
-// PlaceOf finds where a row is. What it belongs to is looked for in each reader in turn, so the place of a row is known when it was deleted
-// with its owner. An owner that is in none of them is left out, and ok is false.
+// PlaceOf finds where a row is. What it belongs to is looked for in each reader in turn, so the place of a row is known
+// when it was deleted with its owner. An owner that is in none of them is left out, and ok is false.
 func PlaceOf(row state.Row, readers ...state.Reader) (p Place, ok bool) {
 	for at := row; ; {
 		switch at := at.(type) {
@@ -39,7 +39,8 @@ func PlaceOf(row state.Row, readers ...state.Reader) (p Place, ok bool) {
 	}
 }
 
-// Path is the address of a row without leading slash, from its organization on; "" when something that it belongs to is gone.
+// Path is the address of a row without leading slash, from its organization on; "" when something that it belongs to is
+// gone.
 func Path(r state.Reader, row state.Row) string {
 	p, ok := PlaceOf(row, r)
 	switch {
@@ -60,7 +61,8 @@ func rowAt(table, key string, readers []state.Reader) (state.Row, bool) {
 	return nil, false
 }
 
-// lastPart is the part of a row's path that is its own. The collection of named objects is called as their table, with an s.
+// lastPart is the part of a row's path that is its own. The collection of named objects is called as their table, with
+// an s.
 func lastPart(row state.Row, readers []state.Reader) string {
 	collection := row.Table() + "s/"
 	switch row := row.(type) {

@@ -47,7 +47,8 @@ func TestPlaceOfDeletedRowIsFoundInTheEarlierState(t *testing.T) {
 	w.Do(func(tx *state.Tx) error { return orchestrate.DeleteHost(tx, w.Org, host) })
 	after := w.DB.Local()
 
-	if paths := lookup.Path(after, setting) + lookup.URLPath(setting, after) + lookup.OwnerPath(after, owner); paths != "" {
+	if paths := lookup.Path(after, setting) + lookup.URLPath(setting, after) +
+		lookup.OwnerPath(after, owner); paths != "" {
 		t.Errorf("deleted rows have the paths %q", paths)
 	}
 	want := lookup.Place{OrgID: w.Org, EnvID: w.Env, HostID: host, Path: "environments/Default/hosts/h1/settings/port"}

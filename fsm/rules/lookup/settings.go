@@ -33,7 +33,8 @@ const Mask = `"********"`
 
 // SettingRows are the settings of an owner by key.
 func SettingRows(r state.Reader, ownerID string) []*model.SettingRow {
-	return SortedByName(state.List[model.SettingRow](r, model.SettingsOf(ownerID)), func(s *model.SettingRow) string { return s.Name })
+	return SortedByName(state.List[model.SettingRow](r, model.SettingsOf(ownerID)),
+		func(s *model.SettingRow) string { return s.Name })
 }
 
 // OwnSettings are the settings of an owner as they were given, secrets included: for copies.
@@ -48,8 +49,17 @@ func OwnSettings(r state.Reader, o model.Owner) []model.Setting {
 // SettingDoc returns the document of a stored setting, with its value in clear.
 func SettingDoc(s *model.SettingRow) model.Setting {
 	return model.Setting{
-		UUID: s.ID, Version: s.Version, Key: s.Name, Value: s.Value, Link: s.Link, Property: s.Property, Schema: s.Schema,
-		Hosts: s.Hosts, Sealed: s.Sealed, Generated: s.Generated, Problem: s.Problem,
+		UUID:      s.ID,
+		Version:   s.Version,
+		Key:       s.Name,
+		Value:     s.Value,
+		Link:      s.Link,
+		Property:  s.Property,
+		Schema:    s.Schema,
+		Hosts:     s.Hosts,
+		Sealed:    s.Sealed,
+		Generated: s.Generated,
+		Problem:   s.Problem,
 	}
 }
 
@@ -107,7 +117,8 @@ func (d *Declared) add(p *model.Parameter, first bool) {
 	d.Secrecy = d.Secrecy.Or(secrecy)
 }
 
-// DriverSecrets returns the keys that drivers declare secret. They are secret at every owner, whatever parameters exist.
+// DriverSecrets returns the keys that drivers declare secret. They are secret at every owner, whatever parameters
+// exist.
 func DriverSecrets() []string {
 	return []string{"ec2.secretKey", "libvirt.clientKey", "libvirt.sshKey", model.PowerPassword}
 }
@@ -118,8 +129,8 @@ func driverSecret() Declared {
 	return Declared{Schema: schema, Secrecy: model.ParseSecrecy(schema)}
 }
 
-// ParameterSchemas returns, by key, what the parameters that settings of the owner may stand for declare: those of what the
-// context is of, else of all applications, platforms and distributions of the organization.
+// ParameterSchemas returns, by key, what the parameters that settings of the owner may stand for declare: those of what
+// the context is of, else of all applications, platforms and distributions of the organization.
 func ParameterSchemas(r state.Reader, o model.Owner) map[string]Declared {
 	out := map[string]Declared{}
 	for _, k := range TemplatedFor(r, o) {
@@ -201,19 +212,25 @@ func GetSetting(r state.Reader, o model.Owner, key string, show Show) (model.Set
 	return model.Setting{}, model.Errorf(model.NotFound, "setting %q not found", key)
 }
 
-// Tree shows the settings of an organization (contract section 3.2), of environments and hosts those that the caller may read; hostID
-// is "" for the environment itself. Error: NotFound.
+// Tree shows the settings of an organization (contract section 3.2), of environments and hosts those that the caller
+// may read; hostID is "" for the environment itself. Error: NotFound.
 func Tree(r state.Reader, orgID string, show Show, mayRead func(envID, hostID string) bool) (model.SettingTree, error) {
 	o, err := OrganizationByID(r, orgID)
 	if err != nil {
 		return model.SettingTree{}, err
 	}
 	t := model.SettingTree{
-		Organization: o.Name, Settings: Settings(r, OwnerOf(o), show),
-		Environments: []model.EnvironmentSetting{}, Distributions: []model.DistributionSetting{}, Platforms: []model.PlatformSetting{},
+		Organization:  o.Name,
+		Settings:      Settings(r, OwnerOf(o), show),
+		Environments:  []model.EnvironmentSetting{},
+		Distributions: []model.DistributionSetting{},
+		Platforms:     []model.PlatformSetting{},
 	}
 	for _, d := range All[model.DistributionRow](r, orgID) {
-		t.Distributions = append(t.Distributions, model.DistributionSetting{Distribution: d.Name, Settings: Settings(r, OwnerOf(d), show)})
+		t.Distributions = append(t.Distributions, model.DistributionSetting{
+			Distribution: d.Name,
+			Settings:     Settings(r, OwnerOf(d), show),
+		})
 	}
 	for _, p := range All[model.PlatformRow](r, orgID) {
 		t.Platforms = append(t.Platforms, model.PlatformSetting{Platform: p.Name, Settings: Settings(r, OwnerOf(p), show)})
@@ -227,10 +244,15 @@ func Tree(r state.Reader, orgID string, show Show, mayRead func(envID, hostID st
 			if !mayRead(e.ID, h.ID) {
 				continue
 			}
-			hs := model.HostSetting{Host: h.Name, Settings: Settings(r, OwnerOf(h), show), Applications: []model.ApplicationSetting{}}
+			hs := model.HostSetting{
+				Host:         h.Name,
+				Settings:     Settings(r, OwnerOf(h), show),
+				Applications: []model.ApplicationSetting{},
+			}
 			for _, c := range Contexts(r, orgID, h.ID) {
 				hs.Applications = append(hs.Applications, model.ApplicationSetting{
-					Application: ApplicationName(r, c.AppID), Settings: Settings(r, OwnerOf(c), show),
+					Application: ApplicationName(r, c.AppID),
+					Settings:    Settings(r, OwnerOf(c), show),
 				})
 			}
 			if c, d, err := DistributionOf(r, orgID, h.ID); err == nil {

@@ -32,7 +32,8 @@ func TestSecretsAreShownAsAsked(t *testing.T) {
 			t.Errorf("%s is shown", s.Key)
 		}
 	}
-	if _, err := lookup.GetSetting(w.DB.Local(), o, "pass", lookup.Show{NoSecret: true}); model.CodeOf(err) != model.NotFound {
+	if _, err := lookup.GetSetting(w.DB.Local(), o, "pass",
+		lookup.Show{NoSecret: true}); model.CodeOf(err) != model.NotFound {
 		t.Errorf("a secret setting was shown: %v", err)
 	}
 }
@@ -78,7 +79,9 @@ func TestSecretParameterMasksItsKeyWhereItMayApply(t *testing.T) {
 	w.App(rulestest.WebApp) // its parameter pass is secret
 	host := w.Host("h1", "a", "web")
 	for owner, want := range map[model.Owner]string{
-		w.Owner(model.LevelHost, host): lookup.Mask, w.Context(host, "web"): lookup.Mask, w.Context(host, "a"): `"word"`,
+		w.Owner(model.LevelHost, host): lookup.Mask,
+		w.Context(host, "web"):         lookup.Mask,
+		w.Context(host, "a"):           `"word"`,
 	} {
 		w.Set(owner, rulestest.PlainSetting("pass", `"word"`))
 		got, err := lookup.GetSetting(w.DB.Local(), owner, "pass", lookup.Show{Obfuscate: true})

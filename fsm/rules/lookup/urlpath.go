@@ -9,8 +9,8 @@ import (
 	"github.com/muster-hq/muster/fsm/state"
 )
 
-// URLPath returns the percent-encoded path below the root of the API at which a row is read. Its owners are looked for in each reader
-// in turn. It returns "" if one is in none of them.
+// URLPath returns the percent-encoded path below the root of the API at which a row is read. Its owners are looked for
+// in each reader in turn. It returns "" if one is in none of them.
 func URLPath(row state.Row, readers ...state.Reader) string {
 	table, key := row.Parent()
 	if work, ok := row.(*model.MachineWork); ok {
@@ -64,8 +64,8 @@ func urlPart(row state.Row, readers []state.Reader) string {
 	return "/" + collection + "/" + url.PathEscape(name)
 }
 
-// EventPath returns the URL path of the object of an event. If the commit had no space for it, that is the present path of the object,
-// or that of its organization after it was deleted.
+// EventPath returns the URL path of the object of an event. If the commit had no space for it, that is the present path
+// of the object, or that of its organization after it was deleted.
 func EventPath(r state.Reader, e *state.Event) string {
 	if e.Path != "" {
 		return e.Path

@@ -1,5 +1,5 @@
-// Package notify records and reports what a transaction changed: the audit log, webhooks, notification channels and logs. Its
-// functions run in the transaction, and only write rows; duties send them.
+// Package notify records and reports what a transaction changed: the audit log, webhooks, notification channels and
+// logs. Its functions run in the transaction, and only write rows; duties send them.
 package notify
 
 import (
@@ -18,9 +18,9 @@ const (
 	auditBytes   = 8 << 10 // of the whole record
 )
 
-// Audit appends an audit record of the transaction to the log of an organization, or to that of the site if orgID is "". Call it
-// once, after all writes. It adds the objects before and after the transaction, with secrets masked, and records the request as the cause of
-// its changes on hosts. Its reads are untracked.
+// Audit appends an audit record of the transaction to the log of an organization, or to that of the site if orgID is
+// "". Call it once, after all writes. It adds the objects before and after the transaction, with secrets masked, and
+// records the request as the cause of its changes on hosts. Its reads are untracked.
 func Audit(tx *state.Tx, orgID string, rec model.AuditRecord) error {
 	a := auditor{before: tx.Before(), after: tx.Untracked()}
 	var env, host *model.AuditChange // newly created
@@ -57,7 +57,12 @@ func Audit(tx *state.Tx, orgID string, rec model.AuditRecord) error {
 	if strings.HasSuffix(rec.Object, "/settings") {
 		rec.Message += settingKeys(&rec)
 	}
-	if err := recordCause(tx, model.Cause{Request: rec.Request, Message: rec.Message, EnvID: rec.EnvID, HostID: rec.HostID}); err != nil {
+	if err := recordCause(tx, model.Cause{
+		Request: rec.Request,
+		Message: rec.Message,
+		EnvID:   rec.EnvID,
+		HostID:  rec.HostID,
+	}); err != nil {
 		return err
 	}
 	for _, ro := range state.Created[model.RolloutRow](tx) {
@@ -90,7 +95,8 @@ func settingKeys(rec *model.AuditRecord) string {
 // recordCause records the request in the changes that it caused, in its deferred plans, and in its rollout.
 func recordCause(tx *state.Tx, cause model.Cause) error {
 	for _, c := range state.Created[model.Change](tx) {
-		if edit, ok := state.Edit[model.Change](tx, c.ID); ok && edit.Cause == (model.Cause{}) { // others are of earlier writes
+		// others are of earlier writes
+		if edit, ok := state.Edit[model.Change](tx, c.ID); ok && edit.Cause == (model.Cause{}) {
 			edit.Cause = cause
 			if err := state.Put(tx, edit); err != nil {
 				return err

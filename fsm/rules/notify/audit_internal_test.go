@@ -24,7 +24,8 @@ func TestShownValue(t *testing.T) {
 		{`"` + long + `"`, cut(`"`+long[:255], 1002)},
 		{`"` + strings.Repeat("ü", 400) + `"`, cut(`"`+strings.Repeat("ü", 127), 802)},
 		// The password lies across the cut, or just before it: it is masked first.
-		{`"` + long[:230] + `http://me:hiddenhiddenhidden@host/` + long + `"`, cut(`"`+long[:230]+`http://me:********@host/`+"x", 1000+230+26)},
+		{`"` + long[:230] + `http://me:hiddenhiddenhidden@host/` + long + `"`,
+			cut(`"`+long[:230]+`http://me:********@host/`+"x", 1000+230+26)},
 		{`"` + long[:250] + `http://me:hiddenhiddenhidden@host/` + long + `"`, cut(`"`+long[:250]+`http:`, 1000+250+26)},
 	} {
 		if got := string(shownValue(json.RawMessage(c.value), false)); got != c.want {

@@ -46,7 +46,11 @@ func (d *differ) diff(path string, before, after json.RawMessage, secret bool) {
 		d.cut = true
 		return
 	}
-	d.fields = append(d.fields, model.AuditField{Field: path, Before: shownValue(before, secret), After: shownValue(after, secret)})
+	d.fields = append(d.fields, model.AuditField{
+		Field:  path,
+		Before: shownValue(before, secret),
+		After:  shownValue(after, secret),
+	})
 }
 
 // objects compares two objects key by key. It returns false for other values.
@@ -73,14 +77,16 @@ func (d *differ) fieldsOf(path string, b, a map[string]json.RawMessage) {
 		if path != "" {
 			name = path + "." + key
 		}
-		d.diff(name, before, after, slices.Contains(d.masked, name) || (hidden && isSecretPart(key)) || isSecretName(key, before, after))
+		d.diff(name, before, after, slices.Contains(d.masked, name) ||
+			(hidden && isSecretPart(key)) || isSecretName(key, before, after))
 	}
 }
 
 // isServerField reports whether a field is set by the server.
 func isServerField(key string) bool {
 	switch key {
-	case "id", "orgId", "version", "created", "owner", "ownerId", "envId", "hostId", "appId", "ofId", "lastFile", "fileIndexes":
+	case "id", "orgId", "version", "created", "owner", "ownerId", "envId", "hostId",
+		"appId", "ofId", "lastFile", "fileIndexes":
 		return true
 	}
 	return false
@@ -153,7 +159,8 @@ func isSecretObject(fields map[string]json.RawMessage) bool {
 	return string(marked) == "true" || string(fields["password"]) == "true" || model.ParseSecrecy(fields["schema"]) != nil
 }
 
-// isSecretPart reports whether a field of a secret object is masked: the value, and fields of a schema that contain values.
+// isSecretPart reports whether a field of a secret object is masked: the value, and fields of a schema that contain
+// values.
 func isSecretPart(key string) bool {
 	switch key {
 	case "value", "default", "const", "enum", "examples":
@@ -167,11 +174,14 @@ func isSecretName(key string, values ...json.RawMessage) bool {
 	switch strings.ToLower(key) {
 	case "content", "thumb": // a digest would allow guessing a secret in the file
 		return slices.ContainsFunc(values, isDigest)
-	case "password", "passwordhash", "token", "tokenhash", "secret", "secrethash", "secretkey", "seed", "privatekey", "signingsecret", "sealed", "cipher":
+	case "password", "passwordhash", "token", "tokenhash", "secret", "secrethash", "secretkey", "seed",
+		"privatekey", "signingsecret", "sealed", "cipher":
 	default:
 		return false
 	}
-	return !slices.ContainsFunc(values, func(v json.RawMessage) bool { return string(v) == "true" || string(v) == "false" })
+	return !slices.ContainsFunc(values, func(v json.RawMessage) bool {
+		return string(v) == "true" || string(v) == "false"
+	})
 }
 
 // quoted returns a string without escapes as JSON, and nil for other values.
@@ -225,7 +235,8 @@ func maskedDeep(v any) any {
 	switch v := v.(type) {
 	case map[string]any:
 		name, _ := v["name"].(string)
-		hidden := v["secret"] == true || (v["secret"] == false && model.CredentialName(name)) || v["password"] == true || (v["schema"] != nil && model.ParseSecrecy(model.ToJSON(v["schema"])) != nil)
+		hidden := v["secret"] == true || (v["secret"] == false && model.CredentialName(name)) || v["password"] == true ||
+			(v["schema"] != nil && model.ParseSecrecy(model.ToJSON(v["schema"])) != nil)
 		for key, e := range v {
 			_, flag := e.(bool)
 			if e != nil && e != "" && ((hidden && isSecretPart(key)) || (!flag && isSecretName(key, quoted(e)))) {

@@ -5,8 +5,8 @@ import (
 	"github.com/muster-hq/muster/fsm/state"
 )
 
-// withPagedFiles returns the row of an application before and after a change, with the files of the pages that differ instead of their
-// digests.
+// withPagedFiles returns the row of an application before and after a change, with the files of the pages that differ
+// instead of their digests.
 func (a *auditor) withPagedFiles(c state.Change) (before, after []byte) {
 	old, had := state.Get[model.ApplicationRow](a.before, c.Key)
 	is, has := state.Get[model.ApplicationRow](a.after, c.Key)

@@ -25,8 +25,8 @@ const (
 	deliveriesAge   = 14 * 24 * time.Hour
 )
 
-// RetentionOf returns a function with the retention of each log. The audit log of a deleted organization is kept until its last
-// record is too old. Other logs are deleted with their organization, webhook or channel.
+// RetentionOf returns a function with the retention of each log. The audit log of a deleted organization is kept until
+// its last record is too old. Other logs are deleted with their organization, webhook or channel.
 func (k LogLimits) RetentionOf(r state.Reader) func(log string) state.LogRetention {
 	return func(log string) state.LogRetention {
 		kind, orgID, hookID := model.LogOwner(log)
@@ -41,7 +41,12 @@ func (k LogLimits) RetentionOf(r state.Reader) func(log string) state.LogRetenti
 		}
 		switch kind {
 		case "audit":
-			return state.LogRetention{Bytes: k.AuditBytes, Age: k.AuditAge, Author: auditAuthor, Delete: deleted && r.Now().Sub(lastRecord(r, log)) > k.AuditAge}
+			return state.LogRetention{
+				Bytes:  k.AuditBytes,
+				Age:    k.AuditAge,
+				Author: auditAuthor,
+				Delete: deleted && r.Now().Sub(lastRecord(r, log)) > k.AuditAge,
+			}
 		case "delivery":
 			return state.LogRetention{Bytes: deliveriesBytes, Age: deliveriesAge, Delete: deleted}
 		}
@@ -58,12 +63,15 @@ func auditAuthor(record []byte) state.Author {
 }
 
 func lastRecord(r state.Reader, log string) (at time.Time) {
-	state.ReadLogBack(r, log, state.LogRange{}, func(l state.LogRecord) bool { at = l.Time; return false })
+	state.ReadLogBack(r, log, state.LogRange{}, func(l state.LogRecord) bool {
+		at = l.Time
+		return false
+	})
 	return at
 }
 
-// Log appends a line to a log other than the audit log. envID and hostID are the environment and host of the line, or "": who may
-// see them may see the line.
+// Log appends a line to a log other than the audit log. envID and hostID are the environment and host of the line, or
+// "": who may see them may see the line.
 func Log(tx *state.Tx, log, envID, hostID, message string) error {
 	b, err := json.Marshal(model.LogRecord{Message: message, EnvID: envID, HostID: hostID})
 	if err != nil {

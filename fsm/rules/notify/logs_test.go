@@ -34,7 +34,8 @@ func TestFloodOfOneActorDisplacesNoRecordsOfOthers(t *testing.T) {
 			})
 			_, err := state.CompressLogs(t.Context(), w.DB, w.DB.Local())
 			w.Must(err)
-			w.Must(rulestest.Err(new(state.LogCompactor).Compact(t.Context(), w.DB, w.DB.Local(), keep.RetentionOf(w.DB.Local()))))
+			w.Must(rulestest.Err(new(state.LogCompactor).Compact(t.Context(), w.DB,
+				w.DB.Local(), keep.RetentionOf(w.DB.Local()))))
 		}
 		ann := 0
 		others := 0

@@ -21,8 +21,8 @@ func MachineNote(tx *state.Tx, i *model.InstanceRow, step, text string) error {
 	return MachineEntry(tx, i.HostID, model.MachineEntry{Instance: i.ID, Step: step, Result: model.StepNote, Text: text})
 }
 
-// MachineEntry records e in the timeline of a host, at e.Start or now. A running step continues the machine's current step
-// of that name, or ends the current one as done. The results done, failed and canceled end the current step.
+// MachineEntry records e in the timeline of a host, at e.Start or now. A running step continues the machine's current
+// step of that name, or ends the current one as done. The results done, failed and canceled end the current step.
 func MachineEntry(tx *state.Tx, hostID string, e model.MachineEntry) error {
 	t, ok := state.Edit[model.MachineTimeline](tx, hostID)
 	if h, exists := state.Get[model.HostRow](tx, hostID); exists {
@@ -67,7 +67,9 @@ func mergeEntry(entries []model.MachineEntry, e model.MachineEntry) bool {
 		}
 		return repeated
 	}
-	at := slices.IndexFunc(entries, func(o model.MachineEntry) bool { return o.Instance == e.Instance && o.Result == model.StepRunning })
+	at := slices.IndexFunc(entries, func(o model.MachineEntry) bool {
+		return o.Instance == e.Instance && o.Result == model.StepRunning
+	})
 	if at < 0 {
 		return e.Step == ""
 	}

@@ -48,8 +48,8 @@ func consentCode(secret, address string) string {
 	return base32.StdEncoding.EncodeToString(mac.Sum(nil)[:10])
 }
 
-// BeginMailing finds the recipients of a message, and counts them in the organization's quota for the day. Errors: Conflict (it is used
-// up), NotFound.
+// BeginMailing finds the recipients of a message, and counts them in the organization's quota for the day. Errors:
+// Conflict (it is used up), NotFound.
 func BeginMailing(tx *state.Tx, orgID string, to model.ChannelTarget) (m Mailing, err error) {
 	row := mailOfToday(tx, orgID)
 	for _, address := range to.Mail {
@@ -68,7 +68,8 @@ func BeginMailing(tx *state.Tx, orgID string, to model.ChannelTarget) (m Mailing
 	}
 	row.Sent += m.Count()
 	if row.Sent > quota.MailsPerDay {
-		return Mailing{}, model.Errorf(model.Conflict, "the organization's quota for mailsPerDay is %d, and is used up until midnight UTC: ask an administrator of the site to raise it", quota.MailsPerDay)
+		return Mailing{}, model.Errorf(model.Conflict, "the organization's quota for mailsPerDay is %d, "+
+			"and is used up until midnight UTC: ask an administrator of the site to raise it", quota.MailsPerDay)
 	}
 	return m, state.Put(tx, row)
 }

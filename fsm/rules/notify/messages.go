@@ -25,13 +25,16 @@ const (
 // MaxPerWebhook is how many messages are sent to a webhook at once.
 const MaxPerWebhook = 2
 
-// mostWaiting returns how many deliveries may wait for each of n webhooks or channels of an organization. They share its limit.
+// mostWaiting returns how many deliveries may wait for each of n webhooks or channels of an organization. They share
+// its limit.
 func mostWaiting(n int) int { return min(maxWaiting, limits.Default().DeliveriesWaiting/max(n, 1)) }
 
 // retries returns the pauses after failed attempts. After three days in total a message is abandoned.
 func retries() []time.Duration {
-	return []time.Duration{5 * time.Second, 30 * time.Second, 2 * time.Minute, 10 * time.Minute, 30 * time.Minute, time.Hour,
-		3 * time.Hour, 6 * time.Hour, 12 * time.Hour, 24 * time.Hour, 24 * time.Hour}
+	return []time.Duration{
+		5 * time.Second, 30 * time.Second, 2 * time.Minute, 10 * time.Minute, 30 * time.Minute, time.Hour,
+		3 * time.Hour, 6 * time.Hour, 12 * time.Hour, 24 * time.Hour, 24 * time.Hour,
+	}
 }
 
 // Message is sent to a webhook or a notification channel in one request.
@@ -48,9 +51,9 @@ type Message struct {
 // OrgID returns the id of the organization that the message belongs to.
 func (m *Message) OrgID() string { return m.Deliveries[0].OrgID }
 
-// DueMessages returns messages to be sent now, and the time until the next one, or 0. Of each webhook there are at most as many as may be
-// sent to it at once. Those to webhooks and channels that work come first, then new ones, then the oldest. orphaned lists deliveries
-// without a target. The messages of suspended organizations wait.
+// DueMessages returns messages to be sent now, and the time until the next one, or 0. Of each webhook there are at most
+// as many as may be sent to it at once. Those to webhooks and channels that work come first, then new ones, then the
+// oldest. orphaned lists deliveries without a target. The messages of suspended organizations wait.
 func DueMessages(r state.Reader) (due []Message, orphaned []string, next time.Duration) {
 	waiting := map[string][]*model.Delivery{}
 	targets := map[string]*Message{}
@@ -117,11 +120,21 @@ func target(r state.Reader, hookID string) *Message {
 		return nil
 	}
 	if w, ok := state.Get[model.WebhookRow](r, hookID); ok && len(w.Document.Events) > 0 {
-		return &Message{HookID: hookID, Organization: lookup.OrganizationName(r, w.OrgID), Webhook: &w.Document, failing: failing}
+		return &Message{
+			HookID:       hookID,
+			Organization: lookup.OrganizationName(r, w.OrgID),
+			Webhook:      &w.Document,
+			failing:      failing,
+		}
 	}
 	if n, ok := state.Get[model.NotificationRow](r, hookID); ok {
 		if _, err := n.Document.Target(); err == nil {
-			return &Message{HookID: hookID, Organization: lookup.OrganizationName(r, n.OrgID), Channel: &n.Document, failing: failing}
+			return &Message{
+				HookID:       hookID,
+				Organization: lookup.OrganizationName(r, n.OrgID),
+				Channel:      &n.Document,
+				failing:      failing,
+			}
 		}
 	}
 	return nil
@@ -129,8 +142,8 @@ func target(r state.Reader, hookID string) *Message {
 
 func byAge(a, b *model.Delivery) int { return cmp.Or(a.Time.Compare(b.Time), cmp.Compare(a.ID, b.ID)) }
 
-// batch returns the notices that are sent as one message. Those that failed together stay together, since the id of a message
-// depends on its notices.
+// batch returns the notices that are sent as one message. Those that failed together stay together, since the id of a
+// message depends on its notices.
 func batch(all []*model.Delivery) []model.Delivery {
 	slices.SortFunc(all, byAge)
 	first := all[0]
@@ -150,7 +163,8 @@ func DeleteDeliveries(tx *state.Tx, ids []string) {
 	}
 }
 
-// RecordAttempt records an attempt to send a message. rec has URL, status, error and duration; jitter is between 0 and 1.
+// RecordAttempt records an attempt to send a message. rec has URL, status, error and duration; jitter is between 0 and
+// 1.
 func RecordAttempt(tx *state.Tx, m *Message, rec model.DeliveryRecord, jitter float64) error {
 	var d *model.Delivery
 	pauses := retries()
@@ -201,7 +215,8 @@ func logAttempt(tx *state.Tx, orgID, hookID string, rec model.DeliveryRecord) er
 // recordFailure records that a webhook or channel fails, and disables it after several days.
 func recordFailure(tx *state.Tx, d *model.Delivery, rec *model.DeliveryRecord) error {
 	if rec.Next == "" {
-		if err := logHook(tx, d, fmt.Sprintf("%s of %s was abandoned after %d attempts: %s", rec.Kind, rec.Object, rec.Attempt, rec.Error)); err != nil {
+		if err := logHook(tx, d, fmt.Sprintf("%s of %s was abandoned after %d attempts: %s",
+			rec.Kind, rec.Object, rec.Attempt, rec.Error)); err != nil {
 			return err
 		}
 	}
@@ -212,7 +227,9 @@ func recordFailure(tx *state.Tx, d *model.Delivery, rec *model.DeliveryRecord) e
 	h.Error = rec.Error
 	if !h.Disabled && lookup.LimitPassed(tx.Untracked(), d.OrgID, h.Since, disableAfter, tx.Now()) {
 		h.Disabled = true
-		if err := logHook(tx, d, fmt.Sprintf("it is disabled, because it failed for %d days (%s): update it to enable it again", int(disableAfter/(24*time.Hour)), h.Error)); err != nil {
+		if err := logHook(tx, d,
+			fmt.Sprintf("it is disabled, because it failed for %d days (%s): update it to enable it again",
+				int(disableAfter/(24*time.Hour)), h.Error)); err != nil {
 			return err
 		}
 	}
@@ -246,7 +263,8 @@ func WebhookHealth(r state.Reader, orgID, name string) (Health, error) {
 	return healthOf(r, w.ID), nil
 }
 
-// ChannelHealth returns the state of a notification channel, which is failing if its target is invalid. Error: NotFound.
+// ChannelHealth returns the state of a notification channel, which is failing if its target is invalid. Error:
+// NotFound.
 func ChannelHealth(r state.Reader, orgID, name string) (Health, error) {
 	n, err := channelNamed(r, orgID, name)
 	if err != nil {
@@ -261,5 +279,9 @@ func ChannelHealth(r state.Reader, orgID, name string) (Health, error) {
 
 func healthOf(r state.Reader, hookID string) Health {
 	failing, _ := state.Get[model.WebhookHealth](r, hookID)
-	return Health{HookID: hookID, Waiting: len(state.Keys[model.Delivery](r, model.DeliveriesOf(hookID))), Failing: failing}
+	return Health{
+		HookID:  hookID,
+		Waiting: len(state.Keys[model.Delivery](r, model.DeliveriesOf(hookID))),
+		Failing: failing,
+	}
 }

@@ -39,7 +39,10 @@ func newSite(t *testing.T) *site {
 			return err
 		}
 		channel := model.NotificationChannel{
-			Name: "ops", Channel: "mail", Value: `{"to": "ops@example.org"}`, NotifiableViews: []model.NotifiableView{{ActionType: model.NoticeError, Active: true}},
+			Name:            "ops",
+			Channel:         "mail",
+			Value:           `{"to": "ops@example.org"}`,
+			NotifiableViews: []model.NotifiableView{{ActionType: model.NoticeError, Active: true}},
 		}
 		_, err = orchestrate.NotificationChannels().Create(tx, s.org, s.org, channel, true)
 		return err
@@ -59,7 +62,10 @@ func (s *site) do(fn func(tx *state.Tx) error) {
 func (s *site) enqueueEvents() {
 	s.t.Helper()
 	view := s.db.Local()
-	s.do(func(tx *state.Tx) error { _, _, err := notify.EnqueueEvents(tx, view); return err })
+	s.do(func(tx *state.Tx) error {
+		_, _, err := notify.EnqueueEvents(tx, view)
+		return err
+	})
 }
 
 // settings creates n settings of an organization, each of which is an event.
@@ -69,7 +75,8 @@ func (s *site) settings(org string, n int) {
 		s.do(func(tx *state.Tx) error {
 			for i := from; i < min(from+500, n); i++ {
 				o := model.Owner{Level: model.LevelOrganization, OrgID: org, ID: org}
-				if _, err := orchestrate.CreateSetting(tx, o, model.Setting{Key: fmt.Sprint("k", i), Value: []byte("1")}, orchestrate.Trigger{}); err != nil {
+				if _, err := orchestrate.CreateSetting(tx, o, model.Setting{Key: fmt.Sprint("k", i), Value: []byte("1")},
+					orchestrate.Trigger{}); err != nil {
 					return err
 				}
 			}
@@ -117,7 +124,8 @@ func TestWebhookGetsOnlyEventsThatItWants(t *testing.T) {
 	s.enqueueEvents()
 	s.environment("one")
 	due := s.due()
-	if len(due) != 1 || due[0].Deliveries[0].Kind != "environment.created" || due[0].Organization != "acme" || due[0].Webhook == nil {
+	if len(due) != 1 || due[0].Deliveries[0].Kind != "environment.created" ||
+		due[0].Organization != "acme" || due[0].Webhook == nil {
 		t.Errorf("due: %+v", due)
 	}
 }
@@ -135,7 +143,8 @@ func TestOtherEventsDoNotStopWebhooks(t *testing.T) {
 	}
 }
 
-// TestFloodOfEventsDelaysNoOtherOrganization has an organization whose webhook wants all events, and that writes very many.
+// TestFloodOfEventsDelaysNoOtherOrganization has an organization whose webhook wants all events, and that writes very
+// many.
 func TestFloodOfEventsDelaysNoOtherOrganization(t *testing.T) {
 	s := newSite(t)
 	busy := ""
@@ -145,14 +154,17 @@ func TestFloodOfEventsDelaysNoOtherOrganization(t *testing.T) {
 			return err
 		}
 		busy = o.ID
-		_, err = orchestrate.Webhooks().Create(tx, busy, busy, model.Webhook{Name: "all", ServerName: "hooks.example.org", Path: "/", Events: []string{"*"}}, true)
+		_, err = orchestrate.Webhooks().Create(tx, busy, busy,
+			model.Webhook{Name: "all", ServerName: "hooks.example.org", Path: "/", Events: []string{"*"}}, true)
 		return err
 	})
 	s.enqueueEvents()
 	s.settings(busy, 15_000)
 	s.environment("one")
 	calls := 0
-	for calls = 1; !slices.ContainsFunc(s.due(), func(m notify.Message) bool { return m.Organization == "acme" }); calls++ {
+	for calls = 1; !slices.ContainsFunc(s.due(), func(m notify.Message) bool {
+		return m.Organization == "acme"
+	}); calls++ {
 		if calls == 50 {
 			t.Fatal("the event of the other organization still waits after 50 commits")
 		}
@@ -166,7 +178,8 @@ func TestFailedMessageIsSentAgainUnderItsIDUntilItSucceeds(t *testing.T) {
 	s.environment("one")
 	first := s.due()[0]
 	s.attempt(first, "it answered 503")
-	if due, h := s.due(), s.health(); len(due) != 0 || h.Waiting != 1 || h.Failing == nil || h.Failing.Error != "it answered 503" {
+	if due, h := s.due(), s.health(); len(due) != 0 || h.Waiting != 1 ||
+		h.Failing == nil || h.Failing.Error != "it answered 503" {
 		t.Fatalf("after a failure: due %+v, health %+v", due, h)
 	}
 	s.now = s.now.Add(time.Minute)

@@ -13,7 +13,8 @@ const (
 	noticeText  = 500             // bytes per notice
 )
 
-// Organization sends a notice to the channels of an organization that want the action type. object names what it is about.
+// Organization sends a notice to the channels of an organization that want the action type. object names what it is
+// about.
 func Organization(tx *state.Tx, action, orgID, object, text string) error {
 	r := tx.Untracked()
 	for _, n := range state.List[model.NotificationRow](r, model.ObjectsOf(orgID)) {
@@ -33,11 +34,20 @@ func putNotice(tx *state.Tx, n *model.NotificationRow, action, object, text stri
 	if waiting > most {
 		return nil
 	}
-	d := model.Delivery{ID: "msg_" + model.NewID(), OrgID: n.OrgID, HookID: n.ID, Kind: action, Object: object, Text: model.CutText(model.PlainText(text), noticeText),
-		Time: tx.Now(), Next: tx.Now().Add(hold)}
+	d := model.Delivery{
+		ID:     "msg_" + model.NewID(),
+		OrgID:  n.OrgID,
+		HookID: n.ID,
+		Kind:   action,
+		Object: object,
+		Text:   model.CutText(model.PlainText(text), noticeText),
+		Time:   tx.Now(),
+		Next:   tx.Now().Add(hold),
+	}
 	if waiting == most {
 		d.Text = fmt.Sprintf("%d notices are waiting, and further ones are dropped: see {O}/notification/", waiting)
-		if err := Log(tx, model.NotificationLogOf(n.OrgID), "", "", fmt.Sprintf("channel %s: %d notices are waiting, and further ones are dropped", n.Name, waiting)); err != nil {
+		if err := Log(tx, model.NotificationLogOf(n.OrgID), "", "",
+			fmt.Sprintf("channel %s: %d notices are waiting, and further ones are dropped", n.Name, waiting)); err != nil {
 			return err
 		}
 	}
@@ -50,7 +60,8 @@ func PrepareChannel(tx *state.Tx, n *model.NotificationRow) error {
 	return nil
 }
 
-// TestChannel sends a test notice to a channel, which also enables a disabled one. Errors: NotFound, Conflict (it has no valid target).
+// TestChannel sends a test notice to a channel, which also enables a disabled one. Errors: NotFound, Conflict (it has
+// no valid target).
 func TestChannel(tx *state.Tx, orgID, name string) error {
 	n, err := channelNamed(tx, orgID, name)
 	if err != nil {

@@ -7,8 +7,8 @@ import (
 	"github.com/muster-hq/muster/fsm/state"
 )
 
-// Host reports something about a host: as a line in a log of its organization (nil: none), and as a notice of an action type ("":
-// none). Its reads are untracked. It does nothing if the host was deleted.
+// Host reports something about a host: as a line in a log of its organization (nil: none), and as a notice of an action
+// type ("": none). Its reads are untracked. It does nothing if the host was deleted.
 func Host(tx *state.Tx, log func(orgID string) string, action, hostID, text string) error {
 	r := tx.Untracked()
 	h, ok := state.Get[model.HostRow](r, hostID)

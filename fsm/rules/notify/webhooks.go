@@ -19,7 +19,8 @@ const (
 	markEvery    = 50       // after how many indexes without a delivery the mark is written
 )
 
-// PrepareWebhook clears the failures of a webhook that was created or updated. If it gets events, it sets the start and the signing secret.
+// PrepareWebhook clears the failures of a webhook that was created or updated. If it gets events, it sets the start and
+// the signing secret.
 func PrepareWebhook(tx *state.Tx, w *model.WebhookRow) error {
 	state.Delete[model.WebhookHealth](tx, w.ID)
 	if len(w.Document.Events) == 0 {
@@ -34,7 +35,9 @@ func PrepareWebhook(tx *state.Tx, w *model.WebhookRow) error {
 			}
 		}
 		if n >= maxWebhooks {
-			return model.Errorf(model.Conflict, "events: %d webhooks of this organization get events, and no more may: delete one, or let a receiver pass them on", n)
+			return model.Errorf(model.Conflict,
+				"events: %d webhooks of this organization get events, and no more may: "+
+					"delete one, or let a receiver pass them on", n)
 		}
 		w.Since = tx.Index()
 	}
@@ -63,8 +66,8 @@ func webhookNamed(r state.Reader, orgID, name string) (*model.WebhookRow, error)
 	return w, nil
 }
 
-// StartRun returns the webhook for a run that a user requested, and the webhook-id of the run. It sets a missing signing secret.
-// Error: NotFound.
+// StartRun returns the webhook for a run that a user requested, and the webhook-id of the run. It sets a missing
+// signing secret. Error: NotFound.
 func StartRun(tx *state.Tx, orgID, name string) (row *model.WebhookRow, id string, err error) {
 	found, err := webhookNamed(tx, orgID, name)
 	if err != nil {
@@ -100,8 +103,9 @@ func RecordRun(tx *state.Tx, row *model.WebhookRow, records []model.DeliveryReco
 	return nil
 }
 
-// EnqueueEvents creates the deliveries for the next events, and reports whether there are more. lost is true if events were
-// dropped before this function saw them; the organizations with webhooks get a line in their notification logs then.
+// EnqueueEvents creates the deliveries for the next events, and reports whether there are more. lost is true if events
+// were dropped before this function saw them; the organizations with webhooks get a line in their notification logs
+// then.
 func EnqueueEvents(tx *state.Tx, v *state.View) (more, lost bool, err error) {
 	mark, ok := state.Edit[model.EventMark](tx, model.EventMarkKey)
 	if !ok {
@@ -183,7 +187,8 @@ func logLostEvents(tx *state.Tx, hooks map[string][]*model.WebhookRow) error {
 	slices.Sort(orgs)
 	for _, org := range orgs {
 		err := Log(tx, model.NotificationLogOf(org), "", "",
-			"webhooks: events were dropped before they could be sent, because there were too many or the cluster was restored: read the objects again")
+			"webhooks: events were dropped before they could be sent, because there were too many or the cluster was "+
+				"restored: read the objects again")
 		if err != nil {
 			return err
 		}
@@ -231,15 +236,27 @@ func (q *queues) add(tx *state.Tx, epoch uint64, e *state.Event) (n int, err err
 		}
 		q.waiting[w.ID]++
 		if waiting == most { // this one is still taken, so that the next ones are dropped without another line
-			line := fmt.Sprintf("webhook %s: %d events are waiting, and further ones are dropped: read the objects again", w.Name, waiting)
+			line := fmt.Sprintf("webhook %s: %d events are waiting, and further ones are dropped: read the objects again",
+				w.Name, waiting)
 			if err := Log(tx, model.NotificationLogOf(w.OrgID), "", "", line); err != nil {
 				return n, err
 			}
 		}
 		cursor := fmt.Sprintf("%d-%d", epoch, e.Version.Index)
 		sum := sha256.Sum256([]byte(fmt.Sprintf("%s\x00%s-%d", w.ID, cursor, e.Version.Pos)))
-		d := model.Delivery{ID: "msg_" + hex.EncodeToString(sum[:16]), OrgID: w.OrgID, HookID: w.ID, Kind: e.Kind, Object: e.Object,
-			Path: lookup.EventPath(tx.Untracked(), e), Actor: e.Actor, Note: model.ParseEventNote(e.Note), Cursor: cursor, Time: e.Time, Next: tx.Now()}
+		d := model.Delivery{
+			ID:     "msg_" + hex.EncodeToString(sum[:16]),
+			OrgID:  w.OrgID,
+			HookID: w.ID,
+			Kind:   e.Kind,
+			Object: e.Object,
+			Path:   lookup.EventPath(tx.Untracked(), e),
+			Actor:  e.Actor,
+			Note:   model.ParseEventNote(e.Note),
+			Cursor: cursor,
+			Time:   e.Time,
+			Next:   tx.Now(),
+		}
 		if err := state.Put(tx, &d); err != nil {
 			return n, err
 		}

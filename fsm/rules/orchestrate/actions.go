@@ -1,5 +1,5 @@
-// Package orchestrate has the writes: what a request means, as functions over a transaction. They run once, on the node that got the
-// request, and have no effect but the rows that they write.
+// Package orchestrate has the writes: what a request means, as functions over a transaction. They run once, on the node
+// that got the request, and have no effect but the rows that they write.
 package orchestrate
 
 import (
@@ -15,8 +15,8 @@ import (
 	"github.com/muster-hq/muster/fsm/state"
 )
 
-// provisionedContext returns an application of a host that has an agent. Errors: NotFound, Conflict (no instance, or its agent has not
-// enrolled).
+// provisionedContext returns an application of a host that has an agent. Errors: NotFound, Conflict (no instance, or
+// its agent has not enrolled).
 func provisionedContext(tx *state.Tx, orgID, hostID, appName string) (*model.ContextRow, *model.ApplicationRow, error) {
 	ctx, app, err := plan.Installed(tx, orgID, hostID, appName)
 	if err != nil {
@@ -29,7 +29,8 @@ func provisionedContext(tx *state.Tx, orgID, hostID, appName string) (*model.Con
 	return ctx, app, checkHasAgent(tx, h)
 }
 
-// ApplyFile queues the writing of a file (contract section 2.1, live actions). Errors: NotFound, Conflict (the host has no instance).
+// ApplyFile queues the writing of a file (contract section 2.1, live actions). Errors: NotFound, Conflict (the host has
+// no instance).
 func ApplyFile(tx *state.Tx, orgID, hostID, appName, file string) (*model.Change, error) {
 	ctx, app, err := provisionedContext(tx, orgID, hostID, appName)
 	if err != nil {
@@ -42,9 +43,9 @@ func ApplyFile(tx *state.Tx, orgID, hostID, appName, file string) (*model.Change
 	return QueueChange(tx, hostID, plan.ApplyResource(tx, ctx, f))
 }
 
-// RunServiceAction queues an action on a service: start, stop, restart, reload, update, enable or disable. The last two also set the
-// override of the application on the host, so that the next full apply does not undo them.
-// Errors: NotFound, Invalid (the action), Conflict (the host has no instance).
+// RunServiceAction queues an action on a service: start, stop, restart, reload, update, enable or disable. The last two
+// also set the override of the application on the host, so that the next full apply does not undo them. Errors:
+// NotFound, Invalid (the action), Conflict (the host has no instance).
 func RunServiceAction(tx *state.Tx, orgID, hostID, appName, service, verb string) (*model.Change, error) {
 	ctx, app, err := provisionedContext(tx, orgID, hostID, appName)
 	if err != nil {
@@ -80,7 +81,8 @@ func RunServiceAction(tx *state.Tx, orgID, hostID, appName, service, verb string
 			}
 		}
 	default:
-		return nil, model.Errorf(model.Invalid, "action %q on a service: use start, stop, restart, reload, update, enable or disable", verb)
+		return nil, model.Errorf(model.Invalid,
+			"action %q on a service: use start, stop, restart, reload, update, enable or disable", verb)
 	}
 	return QueueChange(tx, hostID, plan.ApplyResource(tx, ctx, s))
 }
@@ -100,19 +102,22 @@ func RunPackageAction(tx *state.Tx, orgID, hostID, appName, name, verb, release 
 		return nil, model.Errorf(model.Invalid, "action %q on a package: use install or update", verb)
 	}
 	if pkg.Latest() && release != "" {
-		return nil, model.Errorf(model.Conflict, "application %q keeps package %q at the latest version: state the version there", appName, name)
+		return nil, model.Errorf(model.Conflict,
+			"application %q keeps package %q at the latest version: state the version there", appName, name)
 	}
 	if pkg.Absent() {
-		return nil, model.Errorf(model.Conflict, "application %q states that package %q is absent: change the application instead", appName, name)
+		return nil, model.Errorf(model.Conflict,
+			"application %q states that package %q is absent: change the application instead", appName, name)
 	}
 	if pkg.Version != "" && release != pkg.Version && (verb == "update" || release != "") {
-		return nil, model.Errorf(model.Conflict, "application %q states version %s of package %q: change the version there instead", appName, pkg.Version, name)
+		return nil, model.Errorf(model.Conflict,
+			"application %q states version %s of package %q: change the version there instead", appName, pkg.Version, name)
 	}
 	return QueueChange(tx, hostID, plan.InstallPackage(tx, ctx, pkg, release, verb == "update"))
 }
 
-// RunHandler queues the actions of a handler. The change is nil if the handler has none. Errors: NotFound, Conflict (the host has no
-// instance).
+// RunHandler queues the actions of a handler. The change is nil if the handler has none. Errors: NotFound, Conflict
+// (the host has no instance).
 func RunHandler(tx *state.Tx, orgID, hostID, appName, handler string) (*model.Change, error) {
 	ctx, app, err := provisionedContext(tx, orgID, hostID, appName)
 	if err != nil {
@@ -122,14 +127,15 @@ func RunHandler(tx *state.Tx, orgID, hostID, appName, handler string) (*model.Ch
 	if h == nil {
 		return nil, model.Errorf(model.NotFound, "application %q has no handler %q", appName, handler)
 	}
-	if err := notify.Host(tx, nil, model.NoticeCustom, hostID, "handler "+handler+" of application "+appName+" is run"+AskedBy(tx)); err != nil {
+	if err := notify.Host(tx, nil, model.NoticeCustom, hostID,
+		"handler "+handler+" of application "+appName+" is run"+AskedBy(tx)); err != nil {
 		return nil, err
 	}
 	return QueueChange(tx, hostID, plan.RunHandler(tx, ctx, h))
 }
 
-// Rebuild queues the whole expected state of a host (contract section 4.4). The change is nil if the host has no applications. Errors:
-// NotFound, Conflict (the host has no instance).
+// Rebuild queues the whole expected state of a host (contract section 4.4). The change is nil if the host has no
+// applications. Errors: NotFound, Conflict (the host has no instance).
 func Rebuild(tx *state.Tx, orgID, hostID string) (*model.Change, error) {
 	h, err := lookup.ByID[model.HostRow](tx, orgID, hostID)
 	if err != nil {
@@ -145,12 +151,14 @@ func Rebuild(tx *state.Tx, orgID, hostID string) (*model.Change, error) {
 func ParseResource(id string) (model.Origin, error) {
 	parts := strings.SplitN(id, "/", 4)
 	if len(parts) != 4 || parts[0] != "applications" || slices.Contains(parts, "") {
-		return model.Origin{}, model.Errorf(model.Invalid, "resource is %.200q: write it as applications/APPLICATION/COLLECTION/NAME", id)
+		return model.Origin{}, model.Errorf(model.Invalid,
+			"resource is %.200q: write it as applications/APPLICATION/COLLECTION/NAME", id)
 	}
 	return model.Origin{Application: parts[1], Type: parts[2], Name: parts[3]}, nil
 }
 
-// ApplyResources queues the given resources of a host. The change is nil if it has none of them. Error: Conflict (no instance).
+// ApplyResources queues the given resources of a host. The change is nil if it has none of them. Error: Conflict (no
+// instance).
 func ApplyResources(tx *state.Tx, h *model.HostRow, resources []model.Origin) (*model.Change, error) {
 	if err := checkHasAgent(tx, h); err != nil {
 		return nil, err
@@ -158,8 +166,9 @@ func ApplyResources(tx *state.Tx, h *model.HostRow, resources []model.Origin) (*
 	return QueueChange(tx, h.ID, plan.ApplyResources(tx, h, resources))
 }
 
-// FixDrift queues the resources of a host that have compliance errors; with an id, only that one. The change is nil if there are none.
-// It leaves out resources with a waiver, and answers open questions. Errors: Invalid (the id), Conflict (no instance).
+// FixDrift queues the resources of a host that have compliance errors; with an id, only that one. The change is nil if
+// there are none. It leaves out resources with a waiver, and answers open questions. Errors: Invalid (the id), Conflict
+// (no instance).
 func FixDrift(tx *state.Tx, h *model.HostRow, id string) (*model.Change, error) {
 	if _, err := ParseResource(id); id != "" && err != nil {
 		return nil, err

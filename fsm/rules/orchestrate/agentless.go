@@ -50,7 +50,8 @@ func checkNoApplications(r state.Reader, h *model.HostRow) error {
 	if contexts[0].ByRole {
 		remedy = "leave the host out of the selector of the role that gives it"
 	}
-	return model.Errorf(model.Conflict, "host %q cannot have the application %q, since %s: %s, or choose another distribution",
+	return model.Errorf(model.Conflict,
+		"host %q cannot have the application %q, since %s: %s, or choose another distribution",
 		h.Name, lookup.ApplicationName(r, contexts[0].AppID), model.NoAgent, remedy)
 }
 
@@ -63,18 +64,20 @@ func roleWithoutAgent(r state.Reader, h *model.HostRow, roles []*model.RoleRow) 
 	return fmt.Sprintf("the role %q gives applications, but %s", roles[at].Name, model.NoAgent)
 }
 
-// checkAgentSetting reports whether the next machine of a host is agentless. Error: Conflict (the setting is invalid, or the host has
-// applications).
+// checkAgentSetting reports whether the next machine of a host is agentless. Error: Conflict (the setting is invalid,
+// or the host has applications).
 func checkAgentSetting(r state.Reader, h *model.HostRow) (agentless bool, err error) {
 	value := distributionSetting(r, h, model.ProvisionAgent)
 	agentless = IsAgentless(r, h)
 	if value != nil && !agentless && !sameJSON(value, model.ToJSON(model.AgentInstall)) {
-		return false, model.Errorf(model.Conflict, "the setting %s of host %q is invalid: give %s or %s", model.ProvisionAgent, h.Name, model.AgentInstall, model.AgentNone)
+		return false, model.Errorf(model.Conflict, "the setting %s of host %q is invalid: give %s or %s",
+			model.ProvisionAgent, h.Name, model.AgentInstall, model.AgentNone)
 	}
 	return agentless, checkNoApplications(r, h)
 }
 
-// checkCanReport returns Conflict if the distribution of an agentless host has no file from which its machine could report done.
+// checkCanReport returns Conflict if the distribution of an agentless host has no file from which its machine could
+// report done.
 func checkCanReport(r state.Reader, h *model.HostRow) error {
 	_, d, err := lookup.DistributionOf(r, h.OrgID, h.ID)
 	if err != nil {
@@ -84,8 +87,9 @@ func checkCanReport(r state.Reader, h *model.HostRow) error {
 	if slices.ContainsFunc(*d.FileList(), func(f model.File) bool { return !fromImage || f.Name == "user-data" }) {
 		return nil
 	}
-	return model.Errorf(model.Conflict, "a machine without an agent is ready when it reports done, but distribution %q has no file that does so: "+
-		"create it with a flavor, such as cloud-init or windows, or give it a file user-data", d.Name)
+	return model.Errorf(model.Conflict,
+		"a machine without an agent is ready when it reports done, but distribution %q has no file that does so: "+
+			"create it with a flavor, such as cloud-init or windows, or give it a file user-data", d.Name)
 }
 
 // finishWithoutAgent ends the provisioning of an agentless machine, which runs and has reported done.
@@ -98,7 +102,8 @@ func finishWithoutAgent(tx *state.Tx, w *model.MachineWork, i *model.InstanceRow
 	if err := state.Put(tx, i); err != nil {
 		return err
 	}
-	if err := notify.Host(tx, model.OtherLogOf, model.NoticeProvisioned, i.HostID, "provisioned: the machine runs, without an agent"); err != nil {
+	if err := notify.Host(tx, model.OtherLogOf, model.NoticeProvisioned, i.HostID,
+		"provisioned: the machine runs, without an agent"); err != nil {
 		return err
 	}
 	return finishWork(tx, w, i, "")

@@ -9,8 +9,8 @@ import (
 	"github.com/muster-hq/muster/fsm/state"
 )
 
-// CreateApplication creates an application with its files and parameters. Errors: NotFound (the organization), Invalid (one message per
-// mistake), Conflict (the name is taken).
+// CreateApplication creates an application with its files and parameters. Errors: NotFound (the organization), Invalid
+// (one message per mistake), Conflict (the name is taken).
 func CreateApplication(tx *state.Tx, orgID string, doc model.Application) (*model.ApplicationRow, error) {
 	doc, err := cloneOf(doc)
 	if err != nil {
@@ -42,20 +42,23 @@ func editApplication(tx *state.Tx, orgID, appID string) (*model.ApplicationRow, 
 	return a, checkUnlocked(a)
 }
 
-// UpdateApplication changes an application except its files and parameters, which have their own collections (contract section 1.6). It
-// queues the differences as one change for each provisioned host with the application; with t.Force everything. Errors: NotFound,
-// Invalid, Conflict (the name is taken, it is locked).
+// UpdateApplication changes an application except its files and parameters, which have their own collections (contract
+// section 1.6). It queues the differences as one change for each provisioned host with the application; with t.Force
+// everything. Errors: NotFound, Invalid, Conflict (the name is taken, it is locked).
 func UpdateApplication(tx *state.Tx, orgID, appID string, patch []byte, t Trigger) (*model.ApplicationRow, error) {
 	return updateApplication(tx, orgID, appID, patch, t, false)
 }
 
-// WriteApplication is UpdateApplication that also writes the files, their inline contents and the parameters, all as one change. A file
-// without a content keeps the one that it has. A document that states format 2 and a name is the whole application: what it lacks is removed.
+// WriteApplication is UpdateApplication that also writes the files, their inline contents and the parameters, all as
+// one change. A file without a content keeps the one that it has. A document that states format 2 and a name is the
+// whole application: what it lacks is removed.
 func WriteApplication(tx *state.Tx, orgID, appID string, document []byte, t Trigger) (*model.ApplicationRow, error) {
 	return updateApplication(tx, orgID, appID, document, t, true)
 }
 
-func updateApplication(tx *state.Tx, orgID, appID string, patch []byte, t Trigger, parts bool) (*model.ApplicationRow, error) {
+func updateApplication(
+	tx *state.Tx, orgID, appID string, patch []byte, t Trigger, parts bool,
+) (*model.ApplicationRow, error) {
 	a, err := editApplication(tx, orgID, appID)
 	if err != nil {
 		return nil, err
@@ -96,10 +99,11 @@ func updateApplication(tx *state.Tx, orgID, appID string, patch []byte, t Trigge
 	})
 }
 
-// applyEdit runs an edit of an application or of its files, and queues the differences for each provisioned host with the application;
-// with force everything.
+// applyEdit runs an edit of an application or of its files, and queues the differences for each provisioned host with
+// the application; with force everything.
 func applyEdit(tx *state.Tx, orgID, appID string, force bool, edit func() error) error {
-	return withChanges(tx, model.DeferredPlan{OrgID: orgID, Kind: model.DeferredApplication, AppID: appID, Force: force}, edit)
+	return withChanges(tx,
+		model.DeferredPlan{OrgID: orgID, Kind: model.DeferredApplication, AppID: appID, Force: force}, edit)
 }
 
 // moveApplicationLinks rewrites links and inputs of jobs after an application was renamed.
@@ -127,8 +131,8 @@ func moveApplicationLinks(tx *state.Tx, orgID, was, is string) error {
 	return nil
 }
 
-// DeleteApplication deletes an application that is installed on no host. A site may also delete one that its roles are about to uninstall:
-// its deferred plan does that last. Errors: NotFound, Conflict (in use, locked).
+// DeleteApplication deletes an application that is installed on no host. A site may also delete one that its roles are
+// about to uninstall: its deferred plan does that last. Errors: NotFound, Conflict (in use, locked).
 func DeleteApplication(tx *state.Tx, orgID, appID string) error {
 	a, err := editApplication(tx, orgID, appID)
 	if err != nil {
@@ -144,7 +148,8 @@ func DeleteApplication(tx *state.Tx, orgID, appID string) error {
 			hosts = append(hosts, c.HostID)
 		}
 	}
-	if err := errInUse(tx, hosts, "application %q is installed on %d host(s): uninstall it there first", a.Name, len(hosts)); err != nil {
+	if err := errInUse(tx, hosts, "application %q is installed on %d host(s): uninstall it there first",
+		a.Name, len(hosts)); err != nil {
 		return err
 	}
 	if err := checkNoRoleGives(tx, a); err != nil {

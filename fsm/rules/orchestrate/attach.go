@@ -12,15 +12,18 @@ type attachment[T any] interface {
 	Base() *model.Attachment
 }
 
-// SetPlatform sets or replaces the platform of a host, with the settings of the context. Errors: NotFound (the host), Invalid (the
-// platform does not exist), Conflict (the host has an instance, made on another platform).
+// SetPlatform sets or replaces the platform of a host, with the settings of the context. Errors: NotFound (the host),
+// Invalid (the platform does not exist), Conflict (the host has an instance, made on another platform).
 func SetPlatform(tx *state.Tx, orgID, hostID string, doc model.PlatformContext) (*model.PlatformContextRow, error) {
 	return attach[model.PlatformContextRow, model.PlatformRow](tx, orgID, hostID, doc.Platform, doc.Settings)
 }
 
 // SetDistribution sets or replaces the distribution of a host. The errors are those of SetPlatform.
-func SetDistribution(tx *state.Tx, orgID, hostID string, doc model.DistributionContext) (*model.DistributionContextRow, error) {
-	c, err := attach[model.DistributionContextRow, model.DistributionRow](tx, orgID, hostID, doc.Distribution, doc.Settings)
+func SetDistribution(
+	tx *state.Tx, orgID, hostID string, doc model.DistributionContext,
+) (*model.DistributionContextRow, error) {
+	c, err := attach[model.DistributionContextRow, model.DistributionRow](tx,
+		orgID, hostID, doc.Distribution, doc.Settings)
 	if err != nil {
 		return nil, err
 	}
@@ -28,7 +31,9 @@ func SetDistribution(tx *state.Tx, orgID, hostID string, doc model.DistributionC
 	return c, checkNoApplications(tx, h)
 }
 
-func attach[C, T any, CP attachment[C], TP namedRow[T]](tx *state.Tx, orgID, hostID, name string, settings []model.Setting) (*C, error) {
+func attach[C, T any, CP attachment[C], TP namedRow[T]](
+	tx *state.Tx, orgID, hostID, name string, settings []model.Setting,
+) (*C, error) {
 	h, err := lookup.ByID[model.HostRow](tx, orgID, hostID)
 	if err != nil {
 		return nil, err
@@ -66,7 +71,8 @@ func attach[C, T any, CP attachment[C], TP namedRow[T]](tx *state.Tx, orgID, hos
 // checkReplaceable returns Conflict if a host has an instance, which was made with its platform and distribution.
 func checkReplaceable(r state.Reader, h *model.HostRow, what string) error {
 	if _, ok := state.Get[model.InstanceRow](r, h.ID); ok {
-		return model.Errorf(model.Conflict, "host %q has an instance: its %s stays until you delete or forget the instance", h.Name, what)
+		return model.Errorf(model.Conflict, "host %q has an instance: its %s stays until you delete or forget the instance",
+			h.Name, what)
 	}
 	return nil
 }

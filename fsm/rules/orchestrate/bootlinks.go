@@ -15,8 +15,8 @@ import (
 	"github.com/muster-hq/muster/fsm/state"
 )
 
-// BootLink returns the secret in the addresses at which the installer of a machine gets its files and reports. It is derived, so every node
-// and every attempt has the same one.
+// BootLink returns the secret in the addresses at which the installer of a machine gets its files and reports. It is
+// derived, so every node and every attempt has the same one.
 func BootLink(r state.Reader, i *model.InstanceRow) (string, error) {
 	_, seed, err := MachineToken(r, i.OrgID, i.ID)
 	if err != nil {
@@ -29,18 +29,22 @@ func BootLink(r state.Reader, i *model.InstanceRow) (string, error) {
 	return i.HostID + "." + hex.EncodeToString(secret), nil
 }
 
-// InstanceOfBootLink returns the machine that a result of BootLink belongs to, until its agent enrolls. Error: NotFound.
+// InstanceOfBootLink returns the machine that a result of BootLink belongs to, until its agent enrolls. Error:
+// NotFound.
 func InstanceOfBootLink(r state.Reader, link string) (*model.InstanceRow, error) {
 	hostID, _, _ := strings.Cut(link, ".")
-	if i, ok := state.Get[model.InstanceRow](r, hostID); ok && isBeingInstalled(r, i) && lookup.OrganizationThere(r, i.OrgID) {
+	if i, ok := state.Get[model.InstanceRow](r, hostID); ok && isBeingInstalled(r, i) &&
+		lookup.OrganizationThere(r, i.OrgID) {
 		if want, err := BootLink(r, i); err == nil && subtle.ConstantTimeCompare([]byte(link), []byte(want)) == 1 {
 			return i, nil
 		}
 	}
-	return nil, model.Errorf(model.NotFound, "this address is invalid: the addresses of an installation work until its agent enrolls or its machine is destroyed")
+	return nil, model.Errorf(model.NotFound,
+		"this address is invalid: the addresses of an installation work until its agent enrolls or its machine is destroyed")
 }
 
-// isBeingInstalled is false for a machine that awaits a second enrollment: its old addresses are in logs and on its copies.
+// isBeingInstalled is false for a machine that awaits a second enrollment: its old addresses are in logs and on its
+// copies.
 func isBeingInstalled(r state.Reader, i *model.InstanceRow) bool {
 	w, ok := state.Get[model.MachineWork](r, i.ID)
 	return ok && w.Provisions() && i.Provisioning
@@ -57,9 +61,16 @@ func warnOfOldAgent(tx *state.Tx, i *model.InstanceRow) error {
 		if len(lines) == 0 {
 			continue
 		}
-		text := fmt.Sprintf("file %q of distribution %q installs comodit-agent, which no longer exists, so the host will not become ready: "+
-			"replace it in lines %s as docs/how-to/provisioning.md shows under \"Old kickstart files\"", f.Name, d.Name, strings.Join(lines, ", "))
-		if err := notify.MachineEntry(tx, i.HostID, model.MachineEntry{Instance: i.ID, Step: "check", Result: model.StepWarning, Text: text}); err != nil {
+		text := fmt.Sprintf(
+			"file %q of distribution %q installs comodit-agent, which no longer exists, so the host will not become ready: "+
+				"replace it in lines %s as docs/how-to/provisioning.md shows under \"Old kickstart files\"",
+			f.Name, d.Name, strings.Join(lines, ", "))
+		if err := notify.MachineEntry(tx, i.HostID, model.MachineEntry{
+			Instance: i.ID,
+			Step:     "check",
+			Result:   model.StepWarning,
+			Text:     text,
+		}); err != nil {
 			return err
 		}
 	}

@@ -22,7 +22,8 @@ type ChangeRetention struct {
 	Max    int           // processed changes per host; the oldest are deleted
 }
 
-// alwaysKept is how many processed changes of a host are kept regardless of their age, since the host's state is derived from them.
+// alwaysKept is how many processed changes of a host are kept regardless of their age, since the host's state is
+// derived from them.
 const alwaysKept = 20
 
 // Changes per commit.
@@ -31,8 +32,8 @@ const (
 	deleteBatch = 128
 )
 
-// ChangeCleaner ends changes that wait too long for their hosts, and deletes old ones. It is for one term of leadership, and not safe for
-// concurrent use.
+// ChangeCleaner ends changes that wait too long for their hosts, and deletes old ones. It is for one term of
+// leadership, and not safe for concurrent use.
 type ChangeCleaner struct {
 	store Store
 	kept  ChangeRetention
@@ -53,7 +54,8 @@ func NewChangeCleaner(s Store, kept ChangeRetention, clock func() time.Time) *Ch
 // jump is how far cluster time may run ahead of the local clock before it counts as a clock that was set.
 const jump = time.Minute
 
-// now returns the cluster time without the jumps of the leader's clock, so that setting a clock forward expires no changes.
+// now returns the cluster time without the jumps of the leader's clock, so that setting a clock forward expires no
+// changes.
 func (u *ChangeCleaner) now(leader time.Time) time.Time {
 	ours := u.clock()
 	if !u.last.IsZero() {
@@ -66,8 +68,8 @@ func (u *ChangeCleaner) now(leader time.Time) time.Time {
 	return leader.Add(-u.jumped)
 }
 
-// Expire ends changes that waited too long for disconnected agents, and returns how many. Their tasks end with an error. Errors
-// are those of the store.
+// Expire ends changes that waited too long for disconnected agents, and returns how many. Their tasks end with an
+// error. Errors are those of the store.
 func (u *ChangeCleaner) Expire(ctx context.Context) (expired int, err error) {
 	view, err := u.store.View(ctx)
 	if err != nil {
@@ -103,10 +105,11 @@ func (u *ChangeCleaner) Expire(ctx context.Context) (expired int, err error) {
 	return expired, nil
 }
 
-// awaySince returns since when the agent of a change's host is disconnected, and whether both that and the change are older than before.
-// A change counts as new when its organization is resumed.
+// awaySince returns since when the agent of a change's host is disconnected, and whether both that and the change are
+// older than before. A change counts as new when its organization is resumed.
 func awaySince(r state.Reader, c *model.Change, before time.Time) (time.Time, bool) {
-	if !c.Created.Before(before) || lookup.Suspended(r, c.OrgID) || !lookup.LimitStart(r, c.OrgID, c.Created).Before(before) {
+	if !c.Created.Before(before) || lookup.Suspended(r, c.OrgID) ||
+		!lookup.LimitStart(r, c.OrgID, c.Created).Before(before) {
 		return time.Time{}, false
 	}
 	a, ok := state.Find[model.Agent](r, model.AgentOfHost(c.HostID))
@@ -141,7 +144,8 @@ func expireChange(tx *state.Tx, id string, before time.Time) (bool, error) {
 	}
 	if o, ok := state.Edit[model.Order](tx, c.Order); ok && !o.Done {
 		if o.Answered {
-			return true, agents.CloseOrder(tx, o, agents.ExpiredPrefix+text+", and it had begun this change; check the machine, then retry the change", true)
+			return true, agents.CloseOrder(tx, o,
+				agents.ExpiredPrefix+text+", and it had begun this change; check the machine, then retry the change", true)
 		}
 		return true, agents.CloseOrder(tx, o, agents.ExpiredPrefix+text+"; retry the change once the machine is back", false)
 	}
@@ -160,8 +164,8 @@ type oldChanges struct {
 	oldest int // the lowest number that the host has afterwards
 }
 
-// DeleteOld deletes processed changes that are too old or too many, and returns how many. Of a host with none, it reads only the
-// oldest change. Errors are those of the store.
+// DeleteOld deletes processed changes that are too old or too many, and returns how many. Of a host with none, it reads
+// only the oldest change. Errors are those of the store.
 func (u *ChangeCleaner) DeleteOld(ctx context.Context) (dropped int, err error) {
 	view, err := u.store.View(ctx)
 	if err != nil {
@@ -227,7 +231,8 @@ func (u *ChangeCleaner) deleteChanges(ctx context.Context, batch []oldChanges) (
 	return n, nil
 }
 
-// markResolved marks failures that the changes to be deleted have resolved, with one commit per failed change, since they may be large.
+// markResolved marks failures that the changes to be deleted have resolved, with one commit per failed change, since
+// they may be large.
 func (u *ChangeCleaner) markResolved(ctx context.Context, hostID string, failed map[string]bool) error {
 	for id := range failed {
 		if err := u.store.Update(ctx, func(tx *state.Tx) error { return markResolved(tx, hostID, id) }); err != nil {
@@ -237,9 +242,11 @@ func (u *ChangeCleaner) markResolved(ctx context.Context, hostID string, failed 
 	return nil
 }
 
-// deletable returns the processed changes of a host that can be deleted, in parts that fit a commit. If there are some, it also returns
-// those with unresolved failures, which are kept.
-func (u *ChangeCleaner) deletable(r state.Reader, hostID string, before time.Time) (parts []oldChanges, failed map[string]bool) {
+// deletable returns the processed changes of a host that can be deleted, in parts that fit a commit. If there are some,
+// it also returns those with unresolved failures, which are kept.
+func (u *ChangeCleaner) deletable(
+	r state.Reader, hostID string, before time.Time,
+) (parts []oldChanges, failed map[string]bool) {
 	counter, ok := state.Get[model.ChangeCounter](r, hostID)
 	if !ok {
 		return nil, nil
@@ -263,7 +270,8 @@ func (u *ChangeCleaner) deletable(r state.Reader, hostID string, before time.Tim
 		}
 		if failed == nil {
 			failed = unresolvedChanges(r, hostID)
-			left = len(state.Keys[model.Change](r, model.ChangesOf(hostID))) - len(state.Keys[model.Change](r, model.OpenChangesOf(hostID)))
+			left = len(state.Keys[model.Change](r, model.ChangesOf(hostID))) -
+				len(state.Keys[model.Change](r, model.OpenChangesOf(hostID)))
 		}
 		if left <= alwaysKept || (left <= u.kept.Max && !c.Created.Before(before)) {
 			break

@@ -58,10 +58,13 @@ func (u *cleanerWorld) queue(host string, n int) (ids []string) {
 	u.T.Helper()
 	for range n {
 		u.Do(func(tx *state.Tx) error {
-			c, err := orchestrate.QueueChange(tx, host, plan.Draft{Description: "a change", Tasks: []model.Task{
-				{OrderNum: 0, Description: "a", Status: model.TaskPending, Collection: "files", Resource: "/a", Verb: "apply"},
-				{OrderNum: 1, Description: "b", Status: model.TaskPending, Collection: "files", Resource: "/b", Verb: "apply"},
-			}})
+			c, err := orchestrate.QueueChange(tx, host, plan.Draft{
+				Description: "a change",
+				Tasks: []model.Task{
+					{OrderNum: 0, Description: "a", Status: model.TaskPending, Collection: "files", Resource: "/a", Verb: "apply"},
+					{OrderNum: 1, Description: "b", Status: model.TaskPending, Collection: "files", Resource: "/b", Verb: "apply"},
+				},
+			})
 			if err == nil {
 				ids = append(ids, c.ID)
 			}
@@ -110,7 +113,8 @@ func TestChangesOfHostsThatStayAwayExpire(t *testing.T) {
 	u.expire(len(gone))
 	for i, id := range gone {
 		c := u.change(id)
-		if !c.Done || !strings.HasPrefix(c.Tasks[1].Error, "expired: the agent of the host is disconnected since ") || (c.Order != "") != (i == 0) {
+		if !c.Done || !strings.HasPrefix(c.Tasks[1].Error, "expired: the agent of the host is disconnected since ") ||
+			(c.Order != "") != (i == 0) {
 			t.Errorf("change %d: %+v", i, c)
 		}
 	}
@@ -155,7 +159,8 @@ func TestChangeThatWasBegunExpires(t *testing.T) {
 	u.expire(0)
 	u.pass(61 * time.Minute)
 	u.expire(1)
-	if c := u.change(id); !c.Done || c.Tasks[0].Status != model.TaskOK || !c.Tasks[1].Interrupted || !strings.Contains(c.Tasks[1].Error, "check the machine") {
+	if c := u.change(id); !c.Done || c.Tasks[0].Status != model.TaskOK || !c.Tasks[1].Interrupted ||
+		!strings.Contains(c.Tasks[1].Error, "check the machine") {
 		t.Errorf("%+v", c)
 	}
 }
@@ -205,7 +210,12 @@ func TestUnresolvedFailuresAreKept(t *testing.T) {
 	one := func(resource string, failing ...int) string {
 		var id string
 		u.Do(func(tx *state.Tx) error {
-			c, err := orchestrate.QueueChange(tx, host, plan.Draft{Tasks: []model.Task{{Status: model.TaskPending, Collection: "files", Resource: resource, Verb: "apply"}}})
+			c, err := orchestrate.QueueChange(tx, host, plan.Draft{Tasks: []model.Task{{
+				Status:     model.TaskPending,
+				Collection: "files",
+				Resource:   resource,
+				Verb:       "apply",
+			}}})
 			id = c.ID
 			return err
 		})
@@ -279,7 +289,9 @@ func TestCleanerAndListsReadOnlyTheChangesThatTheyNeed(t *testing.T) {
 		t.Helper()
 		var n int
 		var err error
-		if cost := u.DB.Measure(func() { n, err = u.work.DeleteOld(t.Context()) }); n != want || err != nil || cost.Reads["change"] > mostRows {
+		if cost := u.DB.Measure(func() {
+			n, err = u.work.DeleteOld(t.Context())
+		}); n != want || err != nil || cost.Reads["change"] > mostRows {
 			t.Errorf("%d changes were deleted, want %d: %v, %+v", n, want, err, cost)
 		}
 	}
@@ -291,7 +303,8 @@ func TestCleanerAndListsReadOnlyTheChangesThatTheyNeed(t *testing.T) {
 	}
 	var last []model.ChangeView
 	cost := u.DB.Measure(func() {
-		last, _ = orchestrate.Changes(u.DB.Local(), u.Org, host, orchestrate.ChangeFilter{Processed: true, Last: 5}, plan.SeeAll)
+		last, _ = orchestrate.Changes(u.DB.Local(), u.Org, host,
+			orchestrate.ChangeFilter{Processed: true, Last: 5}, plan.SeeAll)
 	})
 	if len(last) != 5 || last[4].OrderNum != 62 || cost.Reads["change"] > 7 {
 		t.Errorf("the last %d changes: %+v", len(last), cost)
@@ -322,7 +335,8 @@ func TestDeletionAtOnceDoesNotLoadAllHistory(t *testing.T) {
 	tx := state.DryRun(w.DB.Local(), "")
 	tx.AllowLarge()
 	w.Must(orchestrate.DeleteOrganization(tx, w.Org))
-	if left := len(state.Keys[model.Change](tx, model.ChangesOf(host))); left == 0 || model.CodeOf(tx.CheckSize()) != model.TooLarge {
+	if left := len(state.Keys[model.Change](tx, model.ChangesOf(host))); left == 0 ||
+		model.CodeOf(tx.CheckSize()) != model.TooLarge {
 		t.Errorf("%d changes were not loaded, and the commit gets %v", left, tx.CheckSize())
 	}
 }

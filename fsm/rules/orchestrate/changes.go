@@ -15,14 +15,15 @@ import (
 	"github.com/muster-hq/muster/fsm/state"
 )
 
-// QueueChange numbers a draft, stores its contents and makes it a change of the host, which is UPDATING from then on. It returns nil for a
-// draft without tasks, and for a host whose agent has not enrolled. Numbers begin at 0 and are never reused. Error: TooLarge if a
-// content or the change does not fit a commit.
+// QueueChange numbers a draft, stores its contents and makes it a change of the host, which is UPDATING from then on.
+// It returns nil for a draft without tasks, and for a host whose agent has not enrolled. Numbers begin at 0 and are
+// never reused. Error: TooLarge if a content or the change does not fit a commit.
 func QueueChange(tx *state.Tx, hostID string, d plan.Draft) (*model.Change, error) {
 	if len(d.Tasks) == 0 {
 		return nil, nil
 	}
-	if i, ok := state.Get[model.InstanceRow](tx, hostID); !ok || i.Provisioning { // everything is installed once the agent enrolls
+	// everything is installed once the agent enrolls
+	if i, ok := state.Get[model.InstanceRow](tx, hostID); !ok || i.Provisioning {
 		return nil, nil
 	}
 	if err := CatchUp(tx, hostID); err != nil {
@@ -32,15 +33,18 @@ func QueueChange(tx *state.Tx, hostID string, d plan.Draft) (*model.Change, erro
 		return queueFrom(tx, hostID, d, from)
 	}
 	c, err := queueNow(tx, hostID, d, &model.DeferredPlan{Actor: tx.Actor()}, "")
-	if model.CodeOf(err) == model.TooLarge && len(d.Secrets) > 0 { // a response would tell the author of the template about the secrets
+	// A response would tell the author of the template about the secrets.
+	if model.CodeOf(err) == model.TooLarge && len(d.Secrets) > 0 {
 		return queueNow(tx, hostID, failedDraft(d, err), &model.DeferredPlan{Actor: tx.Actor()}, "")
 	}
 	return c, err
 }
 
-// queueNow is QueueChange for a host that has its changes of all earlier writes. from says who caused the change, and deferred is the
-// key of its deferred plan, or "".
-func queueNow(tx *state.Tx, hostID string, d plan.Draft, from *model.DeferredPlan, deferred string) (*model.Change, error) {
+// queueNow is QueueChange for a host that has its changes of all earlier writes. from says who caused the change, and
+// deferred is the key of its deferred plan, or "".
+func queueNow(
+	tx *state.Tx, hostID string, d plan.Draft, from *model.DeferredPlan, deferred string,
+) (*model.Change, error) {
 	if len(d.Tasks) == 0 {
 		return nil, nil
 	}
@@ -62,8 +66,21 @@ func queueNow(tx *state.Tx, hostID string, d plan.Draft, from *model.DeferredPla
 	}
 	counter.Secrets = model.AddOwners(counter.Secrets, d.Secrets)
 	c := &model.Change{
-		ID: model.NewID(), OrgID: h.OrgID, HostID: hostID, OrderNum: counter.Next, Description: d.Description, Created: tx.Now(), Actor: from.Actor, Cause: from.Cause,
-		Tasks: d.Tasks, Epoch: tx.Epoch(), Rollout: deferred, Retries: d.Retries, Secrets: counter.Secrets, Warnings: d.Warnings, Keys: d.Keys,
+		ID:          model.NewID(),
+		OrgID:       h.OrgID,
+		HostID:      hostID,
+		OrderNum:    counter.Next,
+		Description: d.Description,
+		Created:     tx.Now(),
+		Actor:       from.Actor,
+		Cause:       from.Cause,
+		Tasks:       d.Tasks,
+		Epoch:       tx.Epoch(),
+		Rollout:     deferred,
+		Retries:     d.Retries,
+		Secrets:     counter.Secrets,
+		Warnings:    d.Warnings,
+		Keys:        d.Keys,
 	}
 	counter.Next++
 	if err := state.Put(tx, counter); err != nil {
@@ -91,7 +108,8 @@ type ChangeFilter struct {
 	Last      int  // only this many of the newest; 0: all
 }
 
-// maxListedTasks is the number of tasks from which the older changes of a list are abridged: a host may have 1,000 changes of 10,000 tasks.
+// maxListedTasks is the number of tasks from which the older changes of a list are abridged: a host may have 1,000
+// changes of 10,000 tasks.
 const maxListedTasks = 50_000
 
 // Changes lists changes of a host by number. Strings that may contain what see hides are left out.
@@ -149,9 +167,21 @@ func abridgedView(r state.Reader, h *model.HostRow, first, c *model.Change, see 
 // changeView returns the document of a change. first is the open change of the host with the lowest number.
 func changeView(r state.Reader, h *model.HostRow, first, c *model.Change, see plan.See) model.ChangeView {
 	v := model.ChangeView{
-		UUID: c.ID, OrderNum: c.OrderNum, Key: c.ID, Description: c.Description, Organization: lookup.OrganizationName(r, h.OrgID),
-		Host: h.Name, Created: model.FormatTime(c.Created), Actor: c.Actor, Done: c.Done, Canceled: c.Canceled, From: c.Cause,
-		Waiting: agents.ChangeWaits(r, first, c), Started: model.FormatTime(c.Started), Ended: model.FormatTime(c.Ended), Warnings: c.Warnings,
+		UUID:         c.ID,
+		OrderNum:     c.OrderNum,
+		Key:          c.ID,
+		Description:  c.Description,
+		Organization: lookup.OrganizationName(r, h.OrgID),
+		Host:         h.Name,
+		Created:      model.FormatTime(c.Created),
+		Actor:        c.Actor,
+		Done:         c.Done,
+		Canceled:     c.Canceled,
+		From:         c.Cause,
+		Waiting:      agents.ChangeWaits(r, first, c),
+		Started:      model.FormatTime(c.Started),
+		Ended:        model.FormatTime(c.Ended),
+		Warnings:     c.Warnings,
 	}
 	if ro, ok := state.Get[model.RolloutRow](r, c.Rollout); ok {
 		v.Rollout = ro.ID
@@ -165,8 +195,13 @@ func changeView(r state.Reader, h *model.HostRow, first, c *model.Change, see pl
 	for i := range tasks {
 		t := &tasks[i]
 		v.Tasks[i] = model.TaskView{
-			OrderNum: t.OrderNum, Description: t.Description, Status: t.Status, Error: t.Error,
-			Interrupted: t.Interrupted, Changed: t.Changed, Output: t.Output,
+			OrderNum:    t.OrderNum,
+			Description: t.Description,
+			Status:      t.Status,
+			Error:       t.Error,
+			Interrupted: t.Interrupted,
+			Changed:     t.Changed,
+			Output:      t.Output,
 		}
 		if title := t.Title(); title != t.Description {
 			v.Tasks[i].Title = title
@@ -221,7 +256,8 @@ func DeleteChange(tx *state.Tx, orgID, hostID string, num int) error {
 		return err
 	}
 	if inFlight(c) {
-		return model.Errorf(model.Conflict, "change %d is on its way to the agent: cancel it, and delete it once it is processed", num)
+		return model.Errorf(model.Conflict,
+			"change %d is on its way to the agent: cancel it, and delete it once it is processed", num)
 	}
 	if c.Done && !c.Failed() { // it may have resolved earlier failures
 		if err := markResolved(tx, hostID, state.Keys[model.Change](tx, model.FailedChangesOf(hostID))...); err != nil {
@@ -251,7 +287,8 @@ func deleteChangeRow(tx *state.Tx, c *model.Change) {
 	state.Delete[model.Change](tx, c.ID)
 }
 
-// DeleteChanges deletes the processed changes of a host; unless processedOnly, also those that were not begun. Error: NotFound (the host).
+// DeleteChanges deletes the processed changes of a host; unless processedOnly, also those that were not begun. Error:
+// NotFound (the host).
 func DeleteChanges(tx *state.Tx, orgID, hostID string, processedOnly bool) error {
 	if _, err := lookup.ByID[model.HostRow](tx, orgID, hostID); err != nil {
 		return err
@@ -271,8 +308,9 @@ func DeleteChanges(tx *state.Tx, orgID, hostID string, processedOnly bool) error
 	return agents.CompareApplied(tx, hostID)
 }
 
-// CancelChange ends a change before its next task. If the agent has the change already, it finishes the current task; the change stays open
-// until the agent reports that, or until the order expires. Errors: NotFound, Conflict (it is processed).
+// CancelChange ends a change before its next task. If the agent has the change already, it finishes the current task;
+// the change stays open until the agent reports that, or until the order expires. Errors: NotFound, Conflict (it is
+// processed).
 func CancelChange(tx *state.Tx, orgID, hostID string, num int) (*model.Change, error) {
 	_, found, err := changeNumbered(tx, orgID, hostID, num)
 	if err != nil {
@@ -300,9 +338,10 @@ func CancelChange(tx *state.Tx, orgID, hostID string, num int) (*model.Change, e
 	return c, agents.PutChange(tx, c)
 }
 
-// RetryChange queues the failed tasks of a processed change again; skipInterrupted leaves out the interrupted one, if it is known
-// to have taken effect. Files are rendered again. A service is restarted if its files were written before the change failed.
-// Errors: NotFound, Conflict (the change is not processed, or nothing failed; the host has no instance).
+// RetryChange queues the failed tasks of a processed change again; skipInterrupted leaves out the interrupted one, if
+// it is known to have taken effect. Files are rendered again. A service is restarted if its files were written before
+// the change failed. Errors: NotFound, Conflict (the change is not processed, or nothing failed; the host has no
+// instance).
 func RetryChange(tx *state.Tx, orgID, hostID string, num int, skipInterrupted bool) (*model.Change, error) {
 	h, old, err := changeNumbered(tx, orgID, hostID, num)
 	if err != nil {
@@ -323,7 +362,8 @@ func RetryChange(tx *state.Tx, orgID, hostID string, num int, skipInterrupted bo
 	return c, err
 }
 
-// markResolved marks the failed tasks of the given changes that later changes resolved, so that the later ones can be deleted.
+// markResolved marks the failed tasks of the given changes that later changes resolved, so that the later ones can be
+// deleted.
 func markResolved(tx *state.Tx, hostID string, failed ...string) error {
 	i, ok := state.Get[model.InstanceRow](tx, hostID)
 	if !ok || len(failed) == 0 {

@@ -10,9 +10,11 @@ import (
 	"github.com/muster-hq/muster/fsm/state"
 )
 
-// InstallApplication adds an application to a host. If the host has an instance, it queues the installation (contract section 4.2). Errors:
-// NotFound (the host), Invalid, Conflict (it is installed already, the host is agentless).
-func InstallApplication(tx *state.Tx, orgID, hostID string, doc model.ApplicationContext) (ctx *model.ContextRow, err error) {
+// InstallApplication adds an application to a host. If the host has an instance, it queues the installation (contract
+// section 4.2). Errors: NotFound (the host), Invalid, Conflict (it is installed already, the host is agentless).
+func InstallApplication(
+	tx *state.Tx, orgID, hostID string, doc model.ApplicationContext,
+) (ctx *model.ContextRow, err error) {
 	h, err := lookup.ByID[model.HostRow](tx, orgID, hostID)
 	if err != nil {
 		return nil, err
@@ -37,7 +39,8 @@ func install(tx *state.Tx, orgID, hostID string, doc model.ApplicationContext) (
 		return nil, model.Errorf(model.Invalid, "application %q does not exist: create it first", doc.Application)
 	}
 	if IsAgentless(tx, host) {
-		return nil, model.Errorf(model.Conflict, "application %q cannot be installed on host %q: %s", app.Name, host.Name, model.NoAgent)
+		return nil, model.Errorf(model.Conflict, "application %q cannot be installed on host %q: %s",
+			app.Name, host.Name, model.NoAgent)
 	}
 	if err := CatchUp(tx, hostID); err != nil { // earlier writes do not concern the new application
 		return nil, err
@@ -51,7 +54,14 @@ func install(tx *state.Tx, orgID, hostID string, doc model.ApplicationContext) (
 		return nil, err
 	}
 	ctx := &model.ContextRow{
-		ID: model.NewID(), OrgID: orgID, HostID: hostID, AppID: app.ID, Version: 1, Enabled: doc.Enabled, Services: doc.Services, ByRole: doc.ByRole,
+		ID:       model.NewID(),
+		OrgID:    orgID,
+		HostID:   hostID,
+		AppID:    app.ID,
+		Version:  1,
+		Enabled:  doc.Enabled,
+		Services: doc.Services,
+		ByRole:   doc.ByRole,
 	}
 	for _, other := range state.List[model.ContextRow](tx, model.ContextsOf(hostID)) {
 		ctx.Position = max(ctx.Position, other.Position+1)
@@ -71,7 +81,8 @@ func install(tx *state.Tx, orgID, hostID string, doc model.ApplicationContext) (
 	})
 }
 
-// reinstall installs an application that only roles gave so far. Unless doc.ByRole, it then stays when the host leaves them.
+// reinstall installs an application that only roles gave so far. Unless doc.ByRole, it then stays when the host leaves
+// them.
 func reinstall(tx *state.Tx, old *model.ContextRow, doc model.ApplicationContext) (*model.ContextRow, error) {
 	ctx := *old
 	ctx.ByRole = doc.ByRole
@@ -86,14 +97,16 @@ func reinstall(tx *state.Tx, old *model.ContextRow, doc model.ApplicationContext
 	if err := assignRoles(tx, ctx.HostID, roleCause{}); err != nil || len(doc.Enabled)+len(doc.Services) == 0 {
 		return &ctx, err
 	}
-	return UpdateContext(tx, ctx.OrgID, ctx.HostID, doc.Application, model.ToJSON(map[string]any{"enabled": doc.Enabled, "services": doc.Services}), t)
+	return UpdateContext(tx, ctx.OrgID, ctx.HostID, doc.Application,
+		model.ToJSON(map[string]any{"enabled": doc.Enabled, "services": doc.Services}), t)
 }
 
 // checkContext returns Invalid for overrides that the application does not allow.
 func checkContext(app *model.ApplicationRow, doc model.ApplicationContext) error {
 	for i, s := range doc.Services {
 		if !app.Document.MayHaveService(s.Name) {
-			return model.Errorf(model.Invalid, "services names %q, which application %q does not have: correct the name", s.Name, app.Name)
+			return model.Errorf(model.Invalid, "services names %q, which application %q does not have: correct the name",
+				s.Name, app.Name)
 		}
 		for _, other := range doc.Services[:i] {
 			if other.Name == s.Name {
@@ -114,8 +127,8 @@ func checkContext(app *model.ApplicationRow, doc model.ApplicationContext) error
 	return model.Errorf(model.Invalid, "enabled must be true, false or a string")
 }
 
-// UpdateContext changes the overrides of an application on a host, and queues a change if services are switched on or off.
-// Errors: NotFound, Invalid.
+// UpdateContext changes the overrides of an application on a host, and queues a change if services are switched on or
+// off. Errors: NotFound, Invalid.
 func UpdateContext(tx *state.Tx, orgID, hostID, appName string, patch []byte, t Trigger) (*model.ContextRow, error) {
 	found, app, err := lookup.ContextByName(tx, orgID, hostID, appName)
 	if err != nil {
@@ -131,7 +144,8 @@ func UpdateContext(tx *state.Tx, orgID, hostID, appName string, patch []byte, t 
 		return nil, err
 	}
 	if doc.Application != app.Name {
-		return nil, model.Errorf(model.Invalid, "the application of a context cannot change: uninstall %q and install %q", app.Name, doc.Application)
+		return nil, model.Errorf(model.Invalid, "the application of a context cannot change: uninstall %q and install %q",
+			app.Name, doc.Application)
 	}
 	if err := checkContext(app, model.ApplicationContext{Enabled: doc.Enabled, Services: doc.Services}); err != nil {
 		return nil, err
@@ -150,8 +164,8 @@ func UpdateContext(tx *state.Tx, orgID, hostID, appName string, patch []byte, t 
 	return ctx, err
 }
 
-// UninstallApplication removes an application from a host. If the host has an instance, it queues the removal, with _uninstall
-// handlers first. Errors: NotFound, Conflict (a role gives it).
+// UninstallApplication removes an application from a host. If the host has an instance, it queues the removal, with
+// _uninstall handlers first. Errors: NotFound, Conflict (a role gives it).
 func UninstallApplication(tx *state.Tx, orgID, hostID, appName string, t Trigger) error {
 	if err := CatchUp(tx, hostID); err != nil { // an earlier edit may have dropped resources
 		return err

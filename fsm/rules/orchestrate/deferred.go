@@ -13,8 +13,8 @@ import (
 // maxUndo is how many bytes of undo are stored in the row of a deferred plan. More are stored as a content.
 const maxUndo = 8 << 10
 
-// deferPlan stores a deferred plan for what the transaction has written so far. A Planner queues the changes later. Error: TooLarge, if the
-// previous values do not fit a commit.
+// deferPlan stores a deferred plan for what the transaction has written so far. A Planner queues the changes later.
+// Error: TooLarge, if the previous values do not fit a commit.
 func deferPlan(tx *state.Tx, p model.DeferredPlan) error {
 	counter, ok := state.Edit[model.DeferredCounter](tx, p.OrgID)
 	if !ok {
@@ -23,7 +23,8 @@ func deferPlan(tx *state.Tx, p model.DeferredPlan) error {
 	counter.Last++
 	var undo []byte
 	if p.Kind != model.DeferredRole { // that compares no states
-		undo = state.Undo(tx, (*model.Change)(nil).Table(), (*model.Order)(nil).Table()) // large, and no effective value depends on them
+		// large, and no effective value depends on them
+		undo = state.Undo(tx, (*model.Change)(nil).Table(), (*model.Order)(nil).Table())
 	}
 	if err := state.Put(tx, counter); err != nil {
 		return err
@@ -42,11 +43,12 @@ func deferPlan(tx *state.Tx, p model.DeferredPlan) error {
 	return state.Put(tx, &p)
 }
 
-// CatchUp queues the changes of a host that deferred plans still owe it, so that no later write overtakes an earlier one on the
-// same host. Call it before anything that queues a change or adds to what a host has.
+// CatchUp queues the changes of a host that deferred plans still owe it, so that no later write overtakes an earlier
+// one on the same host. Call it before anything that queues a change or adds to what a host has.
 func CatchUp(tx *state.Tx, hostID string) error { return catchUpTo(tx, hostID, ^uint64(0), nil) }
 
-// catchUpTo is CatchUp for the deferred plans up to a sequence. scopes caches what is the same for all hosts; it may be nil.
+// catchUpTo is CatchUp for the deferred plans up to a sequence. scopes caches what is the same for all hosts; it may be
+// nil.
 func catchUpTo(tx *state.Tx, hostID string, last uint64, scopes map[string]*plan.Scope) error {
 	h, ok := state.Get[model.HostRow](tx, hostID)
 	if !ok || slices.Contains(runningRolePlan(tx).hosts, hostID) {
@@ -95,7 +97,8 @@ func queueDeferred(tx *state.Tx, scope *plan.Scope, hostID string) error {
 
 // queueDrafts queues the changes of a host's contexts from a deferred plan that is not that of a role.
 func queueDrafts(tx *state.Tx, scope *plan.Scope, hostID string, contexts []*model.ContextRow) error {
-	if i, ok := state.Get[model.InstanceRow](tx, hostID); !ok || i.Provisioning { // everything is installed once the agent enrolls
+	// everything is installed once the agent enrolls
+	if i, ok := state.Get[model.InstanceRow](tx, hostID); !ok || i.Provisioning {
 		return nil
 	}
 	compare := false
@@ -127,8 +130,8 @@ func queueFrom(tx *state.Tx, hostID string, d plan.Draft, from *model.DeferredPl
 	return c, err
 }
 
-// rolePlan is the deferred plan that a transaction is carrying out. Roles and generated secrets use the usual functions for that, whose
-// changes then belong to the plan.
+// rolePlan is the deferred plan that a transaction is carrying out. Roles and generated secrets use the usual functions
+// for that, whose changes then belong to the plan.
 type rolePlan struct {
 	plan  *model.DeferredPlan // nil if there is none
 	hosts []string            // those in the middle of it, which must not get later plans yet
@@ -141,7 +144,12 @@ func runningRolePlan(tx *state.Tx) *rolePlan {
 
 // failedDraft returns a draft whose only task fails with the reason why the change could not be planned.
 func failedDraft(d plan.Draft, err error) plan.Draft {
-	t := model.Task{Description: d.Description, Status: model.TaskPending, Verb: plan.VerbApply, Fail: agents.Truncate(err.Error(), agents.MaxError)}
+	t := model.Task{
+		Description: d.Description,
+		Status:      model.TaskPending,
+		Verb:        plan.VerbApply,
+		Fail:        agents.Truncate(err.Error(), agents.MaxError),
+	}
 	t.Collection = d.Tasks[0].Collection
 	t.Resource = d.Tasks[0].Resource
 	t.Origin = d.Tasks[0].Origin

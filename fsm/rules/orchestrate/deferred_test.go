@@ -74,7 +74,8 @@ func TestALargeSettingIsAnsweredAtOnceAndPlannedAfterwards(t *testing.T) {
 	t.Parallel()
 	w, _, hosts := newFleet(t, manyHosts)
 	env := w.Owner(model.LevelEnvironment, w.Env)
-	w.Set(w.Owner(model.LevelHost, hosts[3]), model.Setting{Key: "port", Value: rulestest.Value("1")}) // shields what is below
+	// shields what is below
+	w.Set(w.Owner(model.LevelHost, hosts[3]), model.Setting{Key: "port", Value: rulestest.Value("1")})
 	w.Finish(hosts[3])
 	index := w.DB.Local().Index()
 	w.Set(env, model.Setting{Key: "port", Value: rulestest.Value("8080")})
@@ -107,7 +108,8 @@ func TestALargeSettingIsAnsweredAtOnceAndPlannedAfterwards(t *testing.T) {
 		}
 	}
 	c := w.Open(hosts[0])[0]
-	if content, ok := state.Content(w.DB.Local(), w.Org, c.Tasks[0].Content); !ok || string(content) != "h000 listens on 8080\n" {
+	if content, ok := state.Content(w.DB.Local(), w.Org, c.Tasks[0].Content); !ok ||
+		string(content) != "h000 listens on 8080\n" {
 		t.Errorf("the file is %q", content)
 	}
 	if orchestrate.HasDeferredPlans(w.DB.Local()) {
@@ -150,7 +152,8 @@ func TestTwoLargeWritesAndAHostInBetween(t *testing.T) {
 	env := w.Owner(model.LevelEnvironment, w.Env)
 	w.Set(env, model.Setting{Key: "port", Value: rulestest.Value("1")})
 	w.Do(func(tx *state.Tx) error {
-		_, err := orchestrate.UpdateApplication(tx, w.Org, app, []byte(`{"packages": [{"name": "nginx"}]}`), orchestrate.Trigger{Handlers: true})
+		_, err := orchestrate.UpdateApplication(tx, w.Org, app, []byte(`{"packages": [{"name": "nginx"}]}`),
+			orchestrate.Trigger{Handlers: true})
 		return err
 	})
 	var late string
@@ -175,7 +178,8 @@ func TestTwoLargeWritesAndAHostInBetween(t *testing.T) {
 		t.Errorf("the late host has %s", s)
 	}
 	w.Do(func(tx *state.Tx) error { // what was removed from the application is removed from the host
-		_, err := orchestrate.UpdateApplication(tx, w.Org, app, []byte(`{"packages": []}`), orchestrate.Trigger{Handlers: true})
+		_, err := orchestrate.UpdateApplication(tx, w.Org, app,
+			[]byte(`{"packages": []}`), orchestrate.Trigger{Handlers: true})
 		return err
 	})
 	w.Finish(hosts[0])
@@ -195,7 +199,8 @@ func TestALargeGroup(t *testing.T) {
 	}
 	var id string
 	w.Do(func(tx *state.Tx) error {
-		g, err := orchestrate.CreateHostgroup(tx, w.Org, model.Hostgroup{Name: "all", Hosts: in, Settings: []model.Setting{{Key: "port", Value: rulestest.Value("9")}}}, nil)
+		g, err := orchestrate.CreateHostgroup(tx, w.Org,
+			model.Hostgroup{Name: "all", Hosts: in, Settings: []model.Setting{{Key: "port", Value: rulestest.Value("9")}}}, nil)
 		if err == nil {
 			id = g.ID
 		}
@@ -208,7 +213,8 @@ func TestALargeGroup(t *testing.T) {
 	w.Finish(hosts[5])
 	w.Do(func(tx *state.Tx) error { return orchestrate.DeleteHostgroup(tx, w.Org, id) })
 	planAll(w)
-	if s := w.Steps(hosts[5]); s != "apply files /etc/conf, act services nginx restart" || w.Rendered(hosts[5], "web", "conf") != "h005 listens on 80\n" {
+	if s := w.Steps(hosts[5]); s != "apply files /etc/conf, act services nginx restart" ||
+		w.Rendered(hosts[5], "web", "conf") != "h005 listens on 80\n" {
 		t.Errorf("leaving: %s", s)
 	}
 }
@@ -249,7 +255,9 @@ func TestTheNextLeaderGoesOn(t *testing.T) {
 	w, _, hosts := newFleet(t, manyHosts)
 	w.Set(w.Owner(model.LevelOrganization, w.Org), model.Setting{Key: "port", Value: rulestest.Value("8080")})
 	old := orchestrate.NewPlanner(&fencedStore{w.DB, 2})
-	if err := old.Work(t.Context(), func(context.Context) error { return errors.New("nothing to wait for") }); !errors.Is(err, state.ErrFenced) {
+	if err := old.Work(t.Context(), func(context.Context) error {
+		return errors.New("nothing to wait for")
+	}); !errors.Is(err, state.ErrFenced) {
 		t.Fatalf("the old leader ended with %v", err)
 	}
 	done := 0
@@ -292,7 +300,8 @@ func TestDryRunOfALargeWrite(t *testing.T) {
 	w, _, hosts := newFleet(t, 120)
 	w.Set(w.Owner(model.LevelHost, hosts[3]), model.Setting{Key: "port", Value: rulestest.Value("1")})
 	tx := state.DryRun(w.DB.Local(), "admin")
-	err := orchestrate.BulkSettings(tx, w.Owner(model.LevelEnvironment, w.Env), []model.Setting{{Key: "port", Value: rulestest.Value("8080")}}, true, orchestrate.Trigger{Handlers: true})
+	err := orchestrate.BulkSettings(tx, w.Owner(model.LevelEnvironment, w.Env),
+		[]model.Setting{{Key: "port", Value: rulestest.Value("8080")}}, true, orchestrate.Trigger{Handlers: true})
 	if err != nil {
 		t.Fatal(err)
 	}
@@ -308,8 +317,8 @@ func TestDryRunOfALargeWrite(t *testing.T) {
 	}
 }
 
-// A machine that is being made gets nothing of a write that concerns many hosts, however long that takes to be carried out: what the host
-// has is installed as it is described by then.
+// A machine that is being made gets nothing of a write that concerns many hosts, however long that takes to be carried
+// out: what the host has is installed as it is described by then.
 func TestLargeWritesWaitForNoMachine(t *testing.T) {
 	t.Parallel()
 	w := rulestest.New(t)
@@ -320,10 +329,16 @@ func TestLargeWritesWaitForNoMachine(t *testing.T) {
 	var late *model.HostRow
 	w.Do(func(tx *state.Tx) (err error) {
 		platform := "Demo Platform"
-		if late, err = orchestrate.CreateHost(tx, w.Org, w.Env, model.Host{Name: "late", Platform: &platform, Applications: []string{"web"}}); err != nil {
+		if late, err = orchestrate.CreateHost(tx, w.Org, w.Env, model.Host{
+			Name:         "late",
+			Platform:     &platform,
+			Applications: []string{"web"},
+		}); err != nil {
 			return err
 		}
-		return orchestrate.Provision(tx, w.Org, late.ID, func(string) (orchestrate.DriverInfo, bool) { return orchestrate.DriverInfo{}, true })
+		return orchestrate.Provision(tx, w.Org, late.ID, func(string) (orchestrate.DriverInfo, bool) {
+			return orchestrate.DriverInfo{}, true
+		})
 	})
 	w.Set(w.Owner(model.LevelEnvironment, w.Env), model.Setting{Key: "port", Value: rulestest.Value("81")})
 	if !orchestrate.HasDeferredPlans(w.DB.Local()) {

@@ -23,8 +23,8 @@ type StoredType[T, D any, P namedRow[T]] struct {
 	prepare  func(tx *state.Tx, row *T) error       // prepares the row before it is stored; may be nil
 }
 
-// AnyStoredType is a StoredType for callers that do not know the type of its documents. Bodies are JSON. secret is whether the results show
-// secrets.
+// AnyStoredType is a StoredType for callers that do not know the type of its documents. Bodies are JSON. secret is
+// whether the results show secrets.
 type AnyStoredType interface {
 	List(r state.Reader, orgID, ownerID string, secret bool) ([]any, error)
 	Get(r state.Reader, orgID, ownerID, name string, secret bool) (any, error)
@@ -39,8 +39,10 @@ type AnyStoredType interface {
 // StoredTypes returns all stored types by their names.
 func StoredTypes() map[string]AnyStoredType {
 	return map[string]AnyStoredType{
-		(*model.WebhookRow)(nil).Table(): Webhooks(), (*model.NotificationRow)(nil).Table(): NotificationChannels(),
-		(*model.RpmModuleRow)(nil).Table(): RpmModules(), (*model.GitRow)(nil).Table(): Gits(),
+		(*model.WebhookRow)(nil).Table():      Webhooks(),
+		(*model.NotificationRow)(nil).Table(): NotificationChannels(),
+		(*model.RpmModuleRow)(nil).Table():    RpmModules(),
+		(*model.GitRow)(nil).Table():          Gits(),
 	}
 }
 
@@ -183,8 +185,8 @@ func maskedPairs(pairs []model.Pair) []model.Pair {
 	return out
 }
 
-// unmaskPairs puts back the values of secret pairs that were sent masked, and reports whether there are any. Error: Invalid (a pair would
-// become public with its secret value).
+// unmaskPairs puts back the values of secret pairs that were sent masked, and reports whether there are any. Error:
+// Invalid (a pair would become public with its secret value).
 func unmaskPairs(was, is []model.Pair) (any bool, err error) {
 	for i := range is {
 		for _, w := range was {
@@ -214,10 +216,12 @@ func (p patchRequest) keepsSecret(field, value string) bool {
 
 // errOtherServer refuses to send secrets to another server, where the sender could read them.
 func (p patchRequest) errOtherServer(word, name string) error {
-	return model.Errorf(model.Forbidden, "%s %q: another address would receive secrets that you may not see: send new or empty ones, or ask somebody who may see them", word, name)
+	return model.Errorf(model.Forbidden, "%s %q: another address would receive secrets that you may not see: "+
+		"send new or empty ones, or ask somebody who may see them", word, name)
 }
 
-// restoreWebhook puts back secrets that were sent masked. Errors: Invalid; Forbidden (secrets would serve another request).
+// restoreWebhook puts back secrets that were sent masked. Errors: Invalid; Forbidden (secrets would serve another
+// request).
 func restoreWebhook(was, is *model.Webhook, p patchRequest) error {
 	secrets := was.Token != "" && p.keepsSecret("token", is.Token)
 	shown := *was // what is sent is compared with masks, or the response would tell whether a guess is right
@@ -232,21 +236,28 @@ func restoreWebhook(was, is *model.Webhook, p patchRequest) error {
 	sameRequest := bytes.Equal(requestOf(shown), requestOf(*is))
 	is.Token = unmask(was.Token, is.Token)
 	is.SigningSecret = unmask(was.SigningSecret, is.SigningSecret)
-	for field, pairs := range map[string][2][]model.Pair{"headers": {was.Headers, is.Headers}, "parameters": {was.Parameters, is.Parameters}} {
+	for field, pairs := range map[string][2][]model.Pair{
+		"headers":    {was.Headers, is.Headers},
+		"parameters": {was.Parameters, is.Parameters},
+	} {
 		masked, err := unmaskPairs(pairs[0], pairs[1])
 		if err != nil {
 			return err
 		}
-		unsent := !model.Sends(p.body, field) && slices.ContainsFunc(pairs[0], func(w model.Pair) bool { return w.Hidden() && w.Value != "" })
+		unsent := !model.Sends(p.body, field) && slices.ContainsFunc(pairs[0], func(w model.Pair) bool {
+			return w.Hidden() && w.Value != ""
+		})
 		secrets = secrets || (!p.seesSecrets && (masked || unsent))
 	}
 	if signs || (secrets && !sameRequest) {
-		return model.Errorf(model.Forbidden, "webhook %q: another request would use secrets that you may not see: send new or empty ones, or ask somebody who may see them", was.Name)
+		return model.Errorf(model.Forbidden, "webhook %q: another request would use secrets that you may not see: "+
+			"send new or empty ones, or ask somebody who may see them", was.Name)
 	}
 	return nil
 }
 
-// requestOf returns all that decides what a webhook sends and what is read from the response. It names the fields that do not, so a new one counts.
+// requestOf returns all that decides what a webhook sends and what is read from the response. It names the fields that
+// do not, so a new one counts.
 func requestOf(w model.Webhook) []byte {
 	w.UUID = ""
 	w.Version = 0
@@ -260,7 +271,8 @@ func requestOf(w model.Webhook) []byte {
 	return model.ToJSON(w)
 }
 
-// owner checks that the owner belongs to the organization and, for a change, that it is not locked. Errors: NotFound, Conflict.
+// owner checks that the owner belongs to the organization and, for a change, that it is not locked. Errors: NotFound,
+// Conflict.
 func (k StoredType[T, D, P]) owner(r state.Reader, orgID, ownerID string, change bool) error {
 	if t, _ := model.TypeNamed(P(nil).Table()); t.Owner == string(model.LevelOrganization) {
 		if orgID != ownerID {
@@ -330,7 +342,8 @@ func (k StoredType[T, D, P]) Get(r state.Reader, orgID, ownerID, name string, se
 	return k.shown(r, row, secret), nil
 }
 
-// Create stores a document. Errors: NotFound (the owner), Invalid, Conflict (the name is taken, the application is locked).
+// Create stores a document. Errors: NotFound (the owner), Invalid, Conflict (the name is taken, the application is
+// locked).
 func (k StoredType[T, D, P]) Create(tx *state.Tx, orgID, ownerID string, doc D, secret bool) (any, error) {
 	if err := k.owner(tx, orgID, ownerID, true); err != nil {
 		return nil, err
@@ -366,8 +379,8 @@ func (k StoredType[T, D, P]) put(tx *state.Tx, row *T, doc D, secret bool) (any,
 	return k.shown(tx, row, secret), nil
 }
 
-// Update changes a document. A masked secret keeps its value. Errors: NotFound, Invalid, Conflict (the name is taken, the application is
-// locked).
+// Update changes a document. A masked secret keeps its value. Errors: NotFound, Invalid, Conflict (the name is taken,
+// the application is locked).
 func (k StoredType[T, D, P]) Update(tx *state.Tx, orgID, ownerID, name string, patch []byte, secret bool) (any, error) {
 	if err := k.owner(tx, orgID, ownerID, true); err != nil {
 		return nil, err

@@ -14,7 +14,10 @@ func hook(w *rulestest.World) {
 	w.T.Helper()
 	w.Do(func(tx *state.Tx) error {
 		_, err := orchestrate.Webhooks().Create(tx, w.Org, w.Org, model.Webhook{
-			Name: "chat", ServerName: "chat.example.org", Path: "/in", Headers: []model.Pair{{Name: "X-Key", Value: "s3cret", Secret: true}},
+			Name:       "chat",
+			ServerName: "chat.example.org",
+			Path:       "/in",
+			Headers:    []model.Pair{{Name: "X-Key", Value: "s3cret", Secret: true}},
 		}, true)
 		return err
 	})
@@ -31,7 +34,8 @@ func TestSecretOfADefinitionStaysWhenItsMaskIsSentBack(t *testing.T) {
 	}
 	w.Do(func(tx *state.Tx) error {
 		_, err := orchestrate.Webhooks().Update(tx, w.Org, w.Org, "chat",
-			[]byte(`{"description": "d", "headers": [{"name": "X-Key", "value": "`+shown.Headers[0].Value+`", "secret": true}]}`), false)
+			[]byte(`{"description": "d", "headers": [{"name": "X-Key", "value": "`+
+				shown.Headers[0].Value+`", "secret": true}]}`), false)
 		return err
 	})
 	doc, err = orchestrate.Webhooks().Get(w.DB.Local(), w.Org, w.Org, "chat", true)
@@ -66,10 +70,13 @@ func TestWebhookWithAnUnseenSecretCannotSendAnotherRequest(t *testing.T) {
 		}
 	}
 	hook(w)
-	w.Do(update(`{"headers": [], "method": "POST", "authenticationMethod": "BASIC_AUTH", "username": "u", "token": "t", "events": ["host.*"]}`, true))
+	w.Do(update(
+		`{"headers": [], "method": "POST", "authenticationMethod": "BASIC_AUTH", "username": "u", "token": "t", "events": ["host.*"]}`, true))
 	for _, change := range []string{
-		`"path": "/admin"`, `"method": "PUT"`, `"username": "root"`, `"events": ["*"]`, `"headers": [{"name": "Host", "value": "x"}]`,
-		`"parameters": [{"name": "a", "value": "b"}]`, `"properties": [{"name": "all", "jsonPath": "$"}]`, `"token": "own", "body": "signed"`,
+		`"path": "/admin"`, `"method": "PUT"`, `"username": "root"`, `"events": ["*"]`,
+		`"headers": [{"name": "Host", "value": "x"}]`,
+		`"parameters": [{"name": "a", "value": "b"}]`, `"properties": [{"name": "all", "jsonPath": "$"}]`,
+		`"token": "own", "body": "signed"`,
 	} {
 		w.Refused(model.Forbidden, "another request", update("{"+change+"}", false))
 	}
@@ -82,7 +89,8 @@ func TestDefinitionOfAnotherOrganizationIsNotFound(t *testing.T) {
 	w := rulestest.New(t)
 	hook(w)
 	other := w.OtherOrganization()
-	if _, err := orchestrate.Webhooks().Get(w.DB.Local(), other, w.Org, "chat", true); model.CodeOf(err) != model.NotFound {
+	if _, err := orchestrate.Webhooks().Get(w.DB.Local(), other, w.Org, "chat",
+		true); model.CodeOf(err) != model.NotFound {
 		t.Errorf("got %v", err)
 	}
 }

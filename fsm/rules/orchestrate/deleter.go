@@ -15,13 +15,14 @@ import (
 const (
 	// maxHostsAtOnce is how many hosts are deleted in one transaction with their owner.
 	maxHostsAtOnce = 200
-	// firstRows and leastRows bound how many rows and ranges one commit of a deletion visits. They are halved while a commit is too large.
+	// firstRows and leastRows bound how many rows and ranges one commit of a deletion visits. They are halved while a
+	// commit is too large.
 	firstRows = 400
 	leastRows = 16
 )
 
-// DeletesInBackground reports whether an environment, or the organization if envID is "", has too many hosts to be deleted in one
-// transaction.
+// DeletesInBackground reports whether an environment, or the organization if envID is "", has too many hosts to be
+// deleted in one transaction.
 func DeletesInBackground(r state.Reader, orgID, envID string) bool {
 	rng := model.ObjectsOf(envID)
 	if envID == "" {
@@ -30,29 +31,35 @@ func DeletesInBackground(r state.Reader, orgID, envID string) bool {
 	return len(state.Keys[model.HostRow](r, rng)) > maxHostsAtOnce
 }
 
-// checkDeletable returns an InUseError if a host of an organization, or of an environment if o is nil, has an instance. The transaction
-// conflicts with one that creates an instance.
+// checkDeletable returns an InUseError if a host of an organization, or of an environment if o is nil, has an instance.
+// The transaction conflicts with one that creates an instance.
 func checkDeletable(tx *state.Tx, o *model.OrganizationRow, e *model.EnvironmentRow) error {
 	if o == nil {
 		with := instancesIn(tx, e)
-		return errInUse(tx, with, "environment %q has %d host(s) with a machine: destroy or forget the machines first", e.Name, len(with))
+		return errInUse(tx, with, "environment %q has %d host(s) with a machine: destroy or forget the machines first",
+			e.Name, len(with))
 	}
 	with := state.Keys[model.InstanceRow](tx, model.InstancesOf(o.ID)) // instances have the keys of their hosts
-	if err := errInUse(tx, with, "organization %q has %d host(s) with a machine: destroy or forget the machines first", o.Name, len(with)); err != nil {
+	if err := errInUse(tx, with, "organization %q has %d host(s) with a machine: destroy or forget the machines first",
+		o.Name, len(with)); err != nil {
 		return err
 	}
 	if n := len(state.Keys[model.MachineWork](tx, model.MachineWorkOf(o.ID))); n > 0 {
-		return model.Errorf(model.Conflict, "%d machine(s) of organization %q are still to be destroyed: list its machines, and delete from that list those that are to be kept", n, o.Name)
+		return model.Errorf(model.Conflict, "%d machine(s) of organization %q are still to be destroyed: "+
+			"list its machines, and delete from that list those that are to be kept", n, o.Name)
 	}
 	return nil
 }
 
-// instancesIn returns the hosts of an environment that have an instance. For many hosts the transaction reads two ranges instead
-// of each host, so that it fits a commit.
+// instancesIn returns the hosts of an environment that have an instance. For many hosts the transaction reads two
+// ranges instead of each host, so that it fits a commit.
 func instancesIn(tx *state.Tx, e *model.EnvironmentRow) []string {
 	hosts := state.Keys[model.HostRow](tx, model.ObjectsOf(e.ID))
 	if len(hosts) <= maxHostsAtOnce {
-		return slices.DeleteFunc(hosts, func(id string) bool { _, ok := state.Get[model.InstanceRow](tx, id); return !ok })
+		return slices.DeleteFunc(hosts, func(id string) bool {
+			_, ok := state.Get[model.InstanceRow](tx, id)
+			return !ok
+		})
 	}
 	slices.Sort(hosts)
 	return slices.DeleteFunc(state.Keys[model.InstanceRow](tx, model.InstancesOf(e.OrgID)), func(id string) bool {
@@ -61,8 +68,8 @@ func instancesIn(tx *state.Tx, e *model.EnvironmentRow) []string {
 	})
 }
 
-// MarkOrganizationDeleted starts the background deletion of a large organization. It is invisible, and its name is free, as soon as this
-// commits. The errors are those of DeleteOrganization.
+// MarkOrganizationDeleted starts the background deletion of a large organization. It is invisible, and its name is
+// free, as soon as this commits. The errors are those of DeleteOrganization.
 func MarkOrganizationDeleted(tx *state.Tx, orgID string) error {
 	o, err := lookup.OrganizationByID(tx, orgID)
 	if err != nil {
@@ -79,7 +86,8 @@ func MarkOrganizationDeleted(tx *state.Tx, orgID string) error {
 	return state.Put(tx, o)
 }
 
-// MarkEnvironmentDeleted starts the background deletion of a large environment. The errors are those of DeleteEnvironment.
+// MarkEnvironmentDeleted starts the background deletion of a large environment. The errors are those of
+// DeleteEnvironment.
 func MarkEnvironmentDeleted(tx *state.Tx, orgID, envID string) error {
 	e, err := lookup.EnvironmentByID(tx, orgID, envID)
 	if err != nil {
@@ -99,7 +107,8 @@ func deletionMark(tx *state.Tx) *model.Deletion {
 
 // DeletionPending reports whether a Deleter has anything to do. Use it with a watched view.
 func DeletionPending(r state.Reader) bool {
-	return len(state.Keys[model.OrganizationRow](r, model.AllDeleting))+len(state.Keys[model.EnvironmentRow](r, model.AllDeleting)) > 0
+	return len(state.Keys[model.OrganizationRow](r, model.AllDeleting))+
+		len(state.Keys[model.EnvironmentRow](r, model.AllDeleting)) > 0
 }
 
 // Deleted reports whether the deletion of an organization or environment is complete.
@@ -109,8 +118,8 @@ func Deleted(r state.Reader, id string) bool {
 	return !org && !env
 }
 
-// Deleter deletes organizations and environments that are marked as deleted, in small commits. A new leader continues from the
-// rows that are left. It is not safe for concurrent use.
+// Deleter deletes organizations and environments that are marked as deleted, in small commits. A new leader continues
+// from the rows that are left. It is not safe for concurrent use.
 type Deleter struct {
 	store Store
 	most  int // rows and ranges that the next commit may visit
@@ -119,7 +128,8 @@ type Deleter struct {
 // NewDeleter returns a Deleter for one term of leadership.
 func NewDeleter(s Store) *Deleter { return &Deleter{store: s, most: firstRows} }
 
-// Step deletes a part of each marked organization and environment, and reports whether more is left. Errors are those of the store.
+// Step deletes a part of each marked organization and environment, and reports whether more is left. Errors are those
+// of the store.
 func (d *Deleter) Step(ctx context.Context) (more bool, err error) {
 	view, err := d.store.View(ctx)
 	if err != nil {
@@ -165,8 +175,8 @@ func (d *Deleter) part(ctx context.Context, drop func(tx *state.Tx, rows *deleti
 	return err
 }
 
-// Work deletes until ctx ends or the store fails. wait returns when there may be something to delete. Pauses between commits let requests
-// through.
+// Work deletes until ctx ends or the store fails. wait returns when there may be something to delete. Pauses between
+// commits let requests through.
 func (d *Deleter) Work(ctx context.Context, wait func(ctx context.Context) error) error {
 	return workLoop(ctx, d.Step, wait)
 }
@@ -178,7 +188,11 @@ const (
 )
 
 // workLoop calls step while it reports more work, and then waits.
-func workLoop(ctx context.Context, step func(ctx context.Context) (more bool, err error), wait func(ctx context.Context) error) error {
+func workLoop(
+	ctx context.Context,
+	step func(ctx context.Context) (more bool, err error),
+	wait func(ctx context.Context) error,
+) error {
 	for {
 		start := time.Now()
 		more, err := step(ctx)

@@ -45,7 +45,10 @@ func TestNoInstanceInADeletedEnvironment(t *testing.T) {
 				w := rulestest.New(t)
 				crowd(w, hosts)
 				adopt := func(name string) func(tx *state.Tx) error {
-					return func(tx *state.Tx) error { _, err := orchestrate.AdoptHost(tx, w.Org, w.Env, name); return err }
+					return func(tx *state.Tx) error {
+						_, err := orchestrate.AdoptHost(tx, w.Org, w.Env, name)
+						return err
+					}
 				}
 				mark := leave(w)[kind]
 				concurrent := true
@@ -57,7 +60,8 @@ func TestNoInstanceInADeletedEnvironment(t *testing.T) {
 						}
 					}
 				})
-				if err := w.Try(mark); model.CodeOf(err) != model.Conflict || !strings.Contains(err.Error(), "1 host(s) with a machine") {
+				if err := w.Try(mark); model.CodeOf(err) != model.Conflict ||
+					!strings.Contains(err.Error(), "1 host(s) with a machine") {
 					t.Fatalf("with an instance created at the same time: %v", err)
 				}
 				host, err := lookup.HostByName(w.DB.Local(), w.Org, w.Env, "h00001")
@@ -84,7 +88,8 @@ func TestNoInstanceInADeletedEnvironment(t *testing.T) {
 	}
 }
 
-// An environment and its organization are deleted at the same time, with a group of all their hosts that each commit writes again.
+// An environment and its organization are deleted at the same time, with a group of all their hosts that each commit
+// writes again.
 func TestLargeDeletionsFitTheirCommits(t *testing.T) {
 	t.Parallel()
 	w := rulestest.New(t)

@@ -8,9 +8,9 @@ import (
 	"github.com/muster-hq/muster/fsm/state"
 )
 
-// deletion deletes rows with their dependents, children before their parent. The transaction reads all ranges that it empties, so
-// it conflicts with one that adds a row. With a limit it stops in between; another transaction starts from the top and deletes
-// the rest.
+// deletion deletes rows with their dependents, children before their parent. The transaction reads all ranges that it
+// empties, so it conflicts with one that adds a row. With a limit it stops in between; another transaction starts from
+// the top and deletes the rest.
 type deletion struct {
 	tx    *state.Tx
 	left  int                     // rows and ranges that may still be visited; below 0 the limit is reached
@@ -18,13 +18,15 @@ type deletion struct {
 	past  int                     // rows of history that it has deleted
 }
 
-// maxPastRows is a number of rows whose deletion fits no commit. A deletion without a limit leaves out the history beyond it, which may be
-// millions of rows: its transaction is refused as too large in any case, or is a dry run.
+// maxPastRows is a number of rows whose deletion fits no commit. A deletion without a limit leaves out the history
+// beyond it, which may be millions of rows: its transaction is refused as too large in any case, or is a dry run.
 const maxPastRows = state.MaxLargeCommit / 32
 
 // isHistory reports whether the rows of a table pile up with time.
 func isHistory(table string) bool {
-	return slices.Contains([]string{"change", "rollout", "rollouthost", "execution", "run", "runanswers", "documenthistory", "documentversion"}, table)
+	return slices.Contains([]string{
+		"change", "rollout", "rollouthost", "execution", "run", "runanswers", "documenthistory", "documentversion",
+	}, table)
 }
 
 // dependents is a table whose rows belong to those of another.
@@ -42,8 +44,8 @@ func deleteRow(tx *state.Tx, row state.Row) {
 	newDeletion(tx, math.MaxInt32).row(row.Table(), row.Key())
 }
 
-// dependentsByTable returns what is deleted with a row of each table, in this order. Object types are deleted in the reverse order of their
-// creation.
+// dependentsByTable returns what is deleted with a row of each table, in this order. Object types are deleted in the
+// reverse order of their creation.
 func dependentsByTable() map[string][]dependents {
 	below := map[string][]dependents{}
 	add := func(keyed bool, owner string, rows ...state.Row) {
@@ -105,7 +107,8 @@ func (d *deletion) row(table, key string) {
 	case model.LevelHost:
 		if d.step() {
 			deleteInstanceRows(d.tx, key)
-			removeFromHostgroups(d.tx, func(id string) bool { return id == key }, state.Keys[model.HostgroupRow](d.tx, model.HostgroupsOfHost(key)))
+			removeFromHostgroups(d.tx, func(id string) bool { return id == key },
+				state.Keys[model.HostgroupRow](d.tx, model.HostgroupsOfHost(key)))
 		}
 	case model.LevelEnvironment:
 		d.removeHostsFromHostgroups(key)
@@ -157,7 +160,10 @@ func (d *deletion) removeHostsFromHostgroups(envID string) {
 	}
 	if hosts := state.Keys[model.HostRow](d.tx, model.ObjectsOf(envID)); len(hosts) > 1 {
 		slices.Sort(hosts)
-		removeFromHostgroups(d.tx, func(id string) bool { _, in := slices.BinarySearch(hosts, id); return in },
+		removeFromHostgroups(d.tx, func(id string) bool {
+			_, in := slices.BinarySearch(hosts, id)
+			return in
+		},
 			state.Keys[model.HostgroupRow](d.tx, model.ObjectsOf(e.OrgID)))
 	}
 }

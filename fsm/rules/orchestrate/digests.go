@@ -14,15 +14,15 @@ import (
 	"github.com/muster-hq/muster/fsm/state"
 )
 
-// Digests maps the id of each host that a write affects to the digest of what it gets. The digests depend on secrets and have no key, so
-// do not show them.
+// Digests maps the id of each host that a write affects to the digest of what it gets. The digests depend on secrets
+// and have no key, so do not show them.
 type Digests map[string]string
 
 // digestBatch is how many hosts of deferred plans are held in memory at once.
 const digestBatch = 50
 
-// DigestHosts returns the digests of all hosts that a dry run changes or deletes. It renders the files of each, and leaves tx as it was. A
-// host that the write creates has another id each time, so its path stands for it.
+// DigestHosts returns the digests of all hosts that a dry run changes or deletes. It renders the files of each, and
+// leaves tx as it was. A host that the write creates has another id each time, so its path stands for it.
 func DigestHosts(ctx context.Context, tx *state.Tx) (Digests, error) {
 	ids, err := hostsInDryRun(ctx, tx)
 	if err != nil {
@@ -136,8 +136,9 @@ func removalsAndMachineWork(tx *state.Tx) map[string]string {
 	return out
 }
 
-// repeatable strips tasks of what differs between two runs of one write: new ids, the order that follows from them, and the time in files. A task
-// that reads a secret counts by its inputs, too. Whether its result has changed would tell the author of a template about the secret.
+// repeatable strips tasks of what differs between two runs of one write: new ids, the order that follows from them, and
+// the time in files. A task that reads a secret counts by its inputs, too. Whether its result has changed would tell
+// the author of a template about the secret.
 func repeatable(tx *state.Tx, h *model.HostRow, tasks []model.Task) []model.Task {
 	for i := range tasks {
 		t := tasks[i].Planned()
@@ -156,6 +157,8 @@ func repeatable(tx *state.Tx, h *model.HostRow, tasks []model.Task) []model.Task
 		t.Restart = nil
 		tasks[i] = t
 	}
-	slices.SortStableFunc(tasks, func(a, b model.Task) int { return cmp.Compare(a.Origin.Application, b.Origin.Application) })
+	slices.SortStableFunc(tasks, func(a, b model.Task) int {
+		return cmp.Compare(a.Origin.Application, b.Origin.Application)
+	})
 	return tasks
 }

@@ -19,7 +19,8 @@ const (
 	maxAutoAccept     = 100     // networks
 	maxRejected       = 2000    // codes; beyond it the oldest is forgotten
 	maxCandidateBytes = 4 << 10 // of the facts and the inventory of a machine
-	// closedLogins is how long machines can log in after discovery was turned off, so that accepted ones still get their Welcome.
+	// closedLogins is how long machines can log in after discovery was turned off, so that accepted ones still get their
+	// Welcome.
 	closedLogins = 24 * time.Hour
 )
 
@@ -41,7 +42,8 @@ type Candidate struct {
 	Trusted    model.OrgPublicKeys `json:"trusted,omitzero"`
 }
 
-// Trim drops invalid facts, and the facts and the inventory that exceed the limit. It returns Invalid if the name is invalid.
+// Trim drops invalid facts, and the facts and the inventory that exceed the limit. It returns Invalid if the name is
+// invalid.
 func (c *Candidate) Trim() error {
 	if err := checkRequestedName(c.Name); err != nil {
 		return err
@@ -79,10 +81,13 @@ func (c *Candidate) Pending(r state.Reader) bool {
 	return ok && d.On() && !enrolled && !slices.Contains(d.Rejected, c.Code)
 }
 
-// MatchesRule reports whether a rule accepts a candidate. Rules use only the address, since a machine can claim all else.
+// MatchesRule reports whether a rule accepts a candidate. Rules use only the address, since a machine can claim all
+// else.
 func (c *Candidate) MatchesRule(r state.Reader) bool {
 	d, ok := state.Get[model.DiscoveryRow](r, c.EnvID)
-	return ok && c.Pending(r) && c.Duplicate(r) == "" && slices.ContainsFunc(d.AutoAccept, func(p netip.Prefix) bool { return p.Contains(c.Address) })
+	return ok && c.Pending(r) && c.Duplicate(r) == "" && slices.ContainsFunc(d.AutoAccept, func(p netip.Prefix) bool {
+		return p.Contains(c.Address)
+	})
 }
 
 // DiscoveryOfToken returns the discovery for which machines may log in with a token.
@@ -101,8 +106,8 @@ func DiscoveryOfToken(r state.Reader, tokenID string) (found *model.DiscoveryRow
 	return found, found != nil
 }
 
-// StartDiscovery lets machines ask to join an environment under a name, with the token that is derived from it. If discovery is on, it
-// keeps its name. Error: Conflict (a renamed environment still uses the name).
+// StartDiscovery lets machines ask to join an environment under a name, with the token that is derived from it. If
+// discovery is on, it keeps its name. Error: Conflict (a renamed environment still uses the name).
 func StartDiscovery(tx *state.Tx, env *model.EnvironmentRow, name, tokenID string, key ed25519.PublicKey) error {
 	d, ok := state.Edit[model.DiscoveryRow](tx, env.ID)
 	if !ok {
@@ -111,7 +116,8 @@ func StartDiscovery(tx *state.Tx, env *model.EnvironmentRow, name, tokenID strin
 		return nil
 	}
 	if other, ok := DiscoveryOfToken(tx, tokenID); ok && other.On() {
-		return model.Errorf(model.Conflict, "machines that ask for %q reach an environment that had this name before: turn discovery off there, or choose another name", name)
+		return model.Errorf(model.Conflict, "machines that ask for %q reach an environment that had this name before: "+
+			"turn discovery off there, or choose another name", name)
 	}
 	d.Name = name
 	d.TokenID = tokenID
@@ -131,7 +137,8 @@ func StopDiscovery(tx *state.Tx, envID string) error {
 	return state.Put(tx, d)
 }
 
-// SetAutoAccept replaces the networks whose machines are accepted without a person. Errors: Invalid, Conflict (discovery is off).
+// SetAutoAccept replaces the networks whose machines are accepted without a person. Errors: Invalid, Conflict
+// (discovery is off).
 func SetAutoAccept(tx *state.Tx, envID string, networks []string) error {
 	if len(networks) > maxAutoAccept {
 		return model.Errorf(model.Invalid, "autoAccept: give at most %d networks", maxAutoAccept)
@@ -140,7 +147,8 @@ func SetAutoAccept(tx *state.Tx, envID string, networks []string) error {
 	for _, text := range networks {
 		p, err := netip.ParsePrefix(text)
 		if err != nil || p != p.Masked() || p.Addr().Is4In6() {
-			return model.Errorf(model.Invalid, "autoAccept: %.60q is not a network: give one like 10.1.0.0/16, or 10.1.2.3/32 for one address", text)
+			return model.Errorf(model.Invalid,
+				"autoAccept: %.60q is not a network: give one like 10.1.0.0/16, or 10.1.2.3/32 for one address", text)
 		}
 		if !slices.Contains(all, p) {
 			all = append(all, p)
@@ -158,10 +166,12 @@ func SetAutoAccept(tx *state.Tx, envID string, networks []string) error {
 }
 
 func errDiscoveryOff() error {
-	return model.Errorf(model.Conflict, "discovery is off in this environment: turn it on with muster environment discovery ENVIRONMENT on")
+	return model.Errorf(model.Conflict,
+		"discovery is off in this environment: turn it on with muster environment discovery ENVIRONMENT on")
 }
 
-// RejectMachines keeps the machines with these codes out of an environment's waiting list. Error: Conflict (discovery is off).
+// RejectMachines keeps the machines with these codes out of an environment's waiting list. Error: Conflict (discovery
+// is off).
 func RejectMachines(tx *state.Tx, envID string, codes []string) error {
 	d, ok := state.Edit[model.DiscoveryRow](tx, envID)
 	if !ok || !d.On() {
@@ -191,10 +201,12 @@ func UndoRejections(tx *state.Tx, envID string, codes []string) error {
 	return state.Put(tx, d)
 }
 
-// AcceptMachine enrolls a candidate, as a new host with its own name if host is "". Otherwise it becomes the host of that name, which may
-// exist, and may have a machine that is offline. The agent counts as offline until it has asked again and connected.
+// AcceptMachine enrolls a candidate, as a new host with its own name if host is "". Otherwise it becomes the host of
+// that name, which may exist, and may have a machine that is offline. The agent counts as offline until it has asked
+// again and connected.
 //
-// Errors: NotFound (it is not pending), Conflict (the name is taken, the machine of the host is online), Invalid (the name).
+// Errors: NotFound (it is not pending), Conflict (the name is taken, the machine of the host is online), Invalid (the
+// name).
 func AcceptMachine(tx *state.Tx, c Candidate, host string) (*model.Agent, error) {
 	a, err := enrollCandidate(tx, c, host, AskedBy(tx))
 	if err != nil {
@@ -203,8 +215,8 @@ func AcceptMachine(tx *state.Tx, c Candidate, host string) (*model.Agent, error)
 	return a, state.Put(tx, &model.Presence{AgentID: a.ID, Since: tx.Now()})
 }
 
-// AcceptByRule enrolls a candidate that is asking now, and notes the rule in the log of its host. Errors: Conflict (no rule accepts it), and
-// those of AcceptMachine and CheckQuota.
+// AcceptByRule enrolls a candidate that is asking now, and notes the rule in the log of its host. Errors: Conflict (no
+// rule accepts it), and those of AcceptMachine and CheckQuota.
 func AcceptByRule(tx *state.Tx, c Candidate) (*model.Agent, error) {
 	if !c.MatchesRule(tx) {
 		return nil, model.Errorf(model.Conflict, "no rule accepts the machine %s", c.Code)
@@ -222,8 +234,14 @@ func enrollCandidate(tx *state.Tx, c Candidate, host, by string) (*model.Agent, 
 	}
 	d, _ := state.Get[model.DiscoveryRow](tx, c.EnvID)
 	e := Enrollment{
-		TokenID: d.TokenID, AgentID: c.AgentID, PublicKey: c.PublicKey, SealingKey: c.SealingKey, Trusted: c.Trusted, Name: c.Name, Facts: c.Facts,
-		Report: ReportFacts(c.Inventory),
+		TokenID:    d.TokenID,
+		AgentID:    c.AgentID,
+		PublicKey:  c.PublicKey,
+		SealingKey: c.SealingKey,
+		Trusted:    c.Trusted,
+		Name:       c.Name,
+		Facts:      c.Facts,
+		Report:     ReportFacts(c.Inventory),
 	}
 	if host != "" {
 		e.Name = host
@@ -232,7 +250,8 @@ func enrollCandidate(tx *state.Tx, c Candidate, host, by string) (*model.Agent, 
 	if h, exists := state.Find[model.HostRow](tx, model.ObjectNamed(d.EnvID, e.Name)); exists {
 		if host == "" {
 			return nil, model.Errorf(model.Conflict, "the machine %s calls itself %q, and a host has this name: "+
-				"if it is the machine of that host, accept it with --host %[2]s; otherwise give --host another name", c.Code, c.Name)
+				"if it is the machine of that host, accept it with --host %[2]s; otherwise give --host another name",
+				c.Code, c.Name)
 		}
 		if err := releaseHost(tx, h, token); err != nil {
 			return nil, err
@@ -257,13 +276,15 @@ func releaseHost(tx *state.Tx, h *model.HostRow, token *model.EnrollToken) error
 	}
 	if a, ok := state.Find[model.Agent](tx, model.AgentOfHost(h.ID)); ok {
 		if p, ok := state.Get[model.Presence](tx, a.ID); ok && p.Up {
-			return model.Errorf(model.Conflict, "the host %q has a machine whose agent is connected: stop that agent first, or give another name", h.Name)
+			return model.Errorf(model.Conflict,
+				"the host %q has a machine whose agent is connected: stop that agent first, or give another name", h.Name)
 		}
 	}
 	return reenroll(tx, h.OrgID, h.ID, token)
 }
 
-// ReportFacts returns an Enrollment.Report that stores facts. Invalid ones are left out: the agent is asked for them again.
+// ReportFacts returns an Enrollment.Report that stores facts. Invalid ones are left out: the agent is asked for them
+// again.
 func ReportFacts(facts []byte) func(*state.Tx, *model.HostRow) error {
 	return func(tx *state.Tx, h *model.HostRow) error {
 		if err := inventory.Put(tx, h, model.DocumentFacts, facts); model.CodeOf(err) != model.Invalid {

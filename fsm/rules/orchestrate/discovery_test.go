@@ -22,11 +22,19 @@ func TestAcceptedMachineReplacesOnlyAnAgentThatIsOffline(t *testing.T) {
 		return orchestrate.StartDiscovery(tx, env, "acme/prod", "public", rulestest.KeyOf("public"))
 	})
 	accept := func(tx *state.Tx) error {
-		_, err := orchestrate.AcceptMachine(tx, orchestrate.Candidate{Code: "C", EnvID: w.Env, Name: "web1", AgentID: "new", PublicKey: rulestest.KeyOf("new")}, "web1")
+		_, err := orchestrate.AcceptMachine(tx,
+			orchestrate.Candidate{
+				Code:      "C",
+				EnvID:     w.Env,
+				Name:      "web1",
+				AgentID:   "new",
+				PublicKey: rulestest.KeyOf("new"),
+			}, "web1")
 		return err
 	}
 	w.Refused(model.Conflict, "is connected", accept)
-	w.Refused(model.NotFound, "unknown enrollment token", enrollAs("public", "web2")) // the public key alone enrolls nothing
+	// The public key alone enrolls nothing.
+	w.Refused(model.NotFound, "unknown enrollment token", enrollAs("public", "web2"))
 	w.Do(func(tx *state.Tx) error { return state.Put(tx, &model.Presence{AgentID: "old"}) })
 	w.Do(accept)
 	view := w.DB.Local()
@@ -43,7 +51,11 @@ func TestAcceptedMachineReplacesOnlyAnAgentThatIsOffline(t *testing.T) {
 
 func TestCandidateKeepsOnlySmallAndValidFacts(t *testing.T) {
 	t.Parallel()
-	c := orchestrate.Candidate{Name: "web1", Facts: map[string]string{"os": "debian", "a": "two\nlines"}, Inventory: make([]byte, 4<<10)}
+	c := orchestrate.Candidate{
+		Name:      "web1",
+		Facts:     map[string]string{"os": "debian", "a": "two\nlines"},
+		Inventory: make([]byte, 4<<10),
+	}
 	for i := range 100 {
 		c.Facts[fmt.Sprint("z", i)] = strings.Repeat("x", 1000)
 	}

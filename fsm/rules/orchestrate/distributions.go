@@ -8,9 +8,11 @@ import (
 	"github.com/muster-hq/muster/fsm/state"
 )
 
-// CreateDistribution creates a distribution with its settings, files and parameters. A flavor adds default settings; "" is none. Errors:
-// NotFound (the organization), Invalid (one message per mistake), Conflict (the name is taken).
-func CreateDistribution(tx *state.Tx, orgID string, doc model.Distribution, flavor string) (*model.DistributionRow, error) {
+// CreateDistribution creates a distribution with its settings, files and parameters. A flavor adds default settings; ""
+// is none. Errors: NotFound (the organization), Invalid (one message per mistake), Conflict (the name is taken).
+func CreateDistribution(
+	tx *state.Tx, orgID string, doc model.Distribution, flavor string,
+) (*model.DistributionRow, error) {
 	doc, err := cloneOf(doc)
 	if err != nil {
 		return nil, err
@@ -38,15 +40,17 @@ func flavored(settings []model.Setting, flavor string) ([]model.Setting, error) 
 		return nil, model.Errorf(model.Invalid, "there is no flavor %q: choose one of %s", flavor, model.FlavorNames())
 	}
 	for _, p := range f.Parameters {
-		if !slices.ContainsFunc(settings, func(s model.Setting) bool { return slices.Contains(model.Spellings(p.Key), s.Key) }) {
+		if !slices.ContainsFunc(settings, func(s model.Setting) bool {
+			return slices.Contains(model.Spellings(p.Key), s.Key)
+		}) {
 			settings = append(settings, model.Setting{Key: p.Key, Value: p.Value, Schema: p.Schema})
 		}
 	}
 	return settings, nil
 }
 
-// UpdateDistribution changes a distribution except its settings, files and parameters, which have their own collections (contract section
-// 1.6). Errors: NotFound, Invalid, Conflict (the name is taken, it is locked).
+// UpdateDistribution changes a distribution except its settings, files and parameters, which have their own collections
+// (contract section 1.6). Errors: NotFound, Invalid, Conflict (the name is taken, it is locked).
 func UpdateDistribution(tx *state.Tx, orgID, id string, patch []byte) (*model.DistributionRow, error) {
 	if _, err := lookup.ByID[model.DistributionRow](tx, orgID, id); err != nil {
 		return nil, err
@@ -75,7 +79,8 @@ func DeleteDistribution(tx *state.Tx, orgID, id string) error {
 	return deleteLinked(tx, d)
 }
 
-// CloneDistribution copies a distribution with its settings, parameters, picture and files. Errors: NotFound, Invalid, Conflict.
+// CloneDistribution copies a distribution with its settings, parameters, picture and files. Errors: NotFound, Invalid,
+// Conflict.
 func CloneDistribution(tx *state.Tx, orgID, id, name string) (*model.DistributionRow, error) {
 	from, err := lookup.ByID[model.DistributionRow](tx, orgID, id)
 	if err != nil {

@@ -47,7 +47,8 @@ const (
 )
 
 // DeletedOnPlatform is the error of an instance whose machine no longer exists.
-const DeletedOnPlatform = "the machine was deleted on the platform, or migrated: provision the host for a new one, or keep it with muster machine forget"
+const DeletedOnPlatform = "the machine was deleted on the platform, or migrated: provision the host for a new one, " +
+	"or keep it with muster machine forget"
 
 // currentWork returns the work with a mark for a change, unless it has failed or was replaced.
 func currentWork(tx *state.Tx, instanceID, mark string) (*model.MachineWork, bool) {
@@ -73,7 +74,8 @@ func putInstance(tx *state.Tx, i *model.InstanceRow) error {
 }
 
 func sameStatus(a, b *model.InstanceRow) bool {
-	return a.State == b.State && a.Error == b.Error && a.Reason == b.Reason && a.Gone == b.Gone && a.Handle == b.Handle && a.Seeded == b.Seeded
+	return a.State == b.State && a.Error == b.Error && a.Reason == b.Reason && a.Gone == b.Gone &&
+		a.Handle == b.Handle && a.Seeded == b.Seeded
 }
 
 // RecordProgress records the steps that a driver has begun, with their messages and times.
@@ -207,7 +209,10 @@ func beginCleanUp(tx *state.Tx, i *model.InstanceRow) error {
 	if !hasHost || !hasPlatform {
 		return nil
 	}
-	return beginWork(tx, h, i, p.Document.Driver.ClassName, model.MachineWork{Do: model.ActionCleanUp, Step: model.StepCall})
+	return beginWork(tx, h, i, p.Document.Driver.ClassName, model.MachineWork{
+		Do:   model.ActionCleanUp,
+		Step: model.StepCall,
+	})
 }
 
 // recordFailure records a failed attempt, or that a time limit was exceeded. i may be nil.
@@ -222,7 +227,8 @@ func recordFailure(tx *state.Tx, w *model.MachineWork, i *model.InstanceRow, a D
 		w.Next = time.Time{}
 		w.Console = cmp.Or(consoleTail(a.Console), w.Console)
 		err = errors.Join(endStage(tx, w, model.StepFailed, w.Error),
-			notify.Host(tx, model.NotificationLogOf, model.NoticeError, w.HostID, "machine: "+string(w.Do)+" failed: "+model.PlainText(w.Error)))
+			notify.Host(tx, model.NotificationLogOf, model.NoticeError, w.HostID,
+				"machine: "+string(w.Do)+" failed: "+model.PlainText(w.Error)))
 	} else {
 		err = retryStage(tx, w)
 	}
@@ -275,11 +281,15 @@ func finishImage(tx *state.Tx, w *model.MachineWork, i *model.InstanceRow, image
 		settings := slices.DeleteFunc(slices.Clone(w.Image.Settings), func(s model.Setting) bool { return s.Key == "image" })
 		value, _ := json.Marshal(imageID) // a string always encodes
 		doc := model.Distribution{
-			Name: w.Image.Name, Description: "made from the image " + w.Image.Name + " of " + w.Name,
-			Settings: append(settings, model.Setting{Key: "image", Value: value}),
+			Name:        w.Image.Name,
+			Description: "made from the image " + w.Image.Name + " of " + w.Name,
+			Settings:    append(settings, model.Setting{Key: "image", Value: value}),
 		}
 		if _, err := CreateDistribution(tx, w.OrgID, doc, ""); err != nil {
-			return recordFailure(tx, w, i, DriverResult{Error: "the image was made, the distribution was not: " + err.Error(), Final: true})
+			return recordFailure(tx, w, i, DriverResult{
+				Error: "the image was made, the distribution was not: " + err.Error(),
+				Final: true,
+			})
 		}
 	}
 	return finishWork(tx, w, i, "the image "+w.Image.Name+" was made")

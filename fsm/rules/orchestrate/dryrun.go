@@ -23,9 +23,9 @@ const (
 	maxDryRunCheck = 10 * time.Second // for the hosts of a site that are not shown
 )
 
-// DryRun describes the effect of a transaction that will not be committed: its changes on the hosts for which may returns true,
-// and the differences of their files. Secrets are masked, and so is what see hides. Deferred
-// plans are carried out for the first hosts; the others are only counted. For a new machine it shows the files rendered for it,
+// DryRun describes the effect of a transaction that will not be committed: its changes on the hosts for which may
+// returns true, and the differences of their files. Secrets are masked, and so is what see hides. Deferred plans are
+// carried out for the first hosts; the others are only counted. For a new machine it shows the files rendered for it,
 // and what will be installed once its agent has enrolled. It stops when ctx ends.
 func DryRun(ctx context.Context, tx *state.Tx, may func(*model.HostRow) bool, see plan.See) (model.Plan, error) {
 	out := model.Plan{DryRun: true, Objects: []model.PlanObjects{}, Hosts: []model.PlanHost{}}
@@ -68,7 +68,8 @@ func DryRun(ctx context.Context, tx *state.Tx, may func(*model.HostRow) bool, se
 	if err := describeHosts(ctx, tx, &out, shown, see); err != nil {
 		return out, err
 	}
-	if !slices.ContainsFunc(state.Created[model.RolloutRow](tx), func(ro *model.RolloutRow) bool { return ro.Site != "" }) {
+	if !slices.ContainsFunc(state.Created[model.RolloutRow](tx),
+		func(ro *model.RolloutRow) bool { return ro.Site != "" }) {
 		return out, nil
 	}
 	return out, checkLeftOut(ctx, tx, &out, places[len(shown):], see)
@@ -77,7 +78,8 @@ func DryRun(ctx context.Context, tx *state.Tx, may func(*model.HostRow) bool, se
 // errDiscard ends a part of a dry run whose writes are not needed.
 var errDiscard = errors.New("discarded")
 
-// checkLeftOut plans the hosts that a plan does not show, until one has a step that is known to fail or maxDryRunCheck has passed.
+// checkLeftOut plans the hosts that a plan does not show, until one has a step that is known to fail or maxDryRunCheck
+// has passed.
 func checkLeftOut(ctx context.Context, tx *state.Tx, out *model.Plan, places []hostPlace, see plan.See) error {
 	const batch = 20
 	start := time.Now()
@@ -105,7 +107,8 @@ func checkLeftOut(ctx context.Context, tx *state.Tx, out *model.Plan, places []h
 	return nil
 }
 
-// unlikeFirst sorts hosts so that those with settings of their own come first, with one of each environment and set of labels.
+// unlikeFirst sorts hosts so that those with settings of their own come first, with one of each environment and set of
+// labels.
 func unlikeFirst(r state.Reader, places []hostPlace) []hostPlace {
 	var first, rest []hostPlace
 	seen := map[string]bool{}
@@ -121,7 +124,8 @@ func unlikeFirst(r state.Reader, places []hostPlace) []hostPlace {
 	return append(first, rest...)
 }
 
-// knownFailure describes the first step that a transaction has queued for a host and that is known to fail, or returns "".
+// knownFailure describes the first step that a transaction has queued for a host and that is known to fail, or returns
+// "".
 func knownFailure(tx *state.Tx, hostID string, see plan.See) string {
 	for _, c := range agents.ByNumber(state.List[model.Change](tx, model.OpenChangesOf(hostID))) {
 		if _, older := state.Get[model.Change](tx.Before(), c.ID); older {
@@ -136,7 +140,8 @@ func knownFailure(tx *state.Tx, hostID string, see plan.See) string {
 	return ""
 }
 
-// isShownKind reports whether a plan counts the events of a kind. New changes are shown with their hosts, and bookkeeping not at all.
+// isShownKind reports whether a plan counts the events of a kind. New changes are shown with their hosts, and
+// bookkeeping not at all.
 func isShownKind(kind string) bool {
 	switch table, _, _ := strings.Cut(kind, "."); table {
 	case "notapplied", "presence", "membership":
@@ -163,7 +168,14 @@ func describeHosts(ctx context.Context, tx *state.Tx, out *model.Plan, shown []h
 		if err := ctx.Err(); err != nil {
 			return err
 		}
-		o := plan.HostPlan{Before: tx.Before(), After: tx, Host: p.host, See: see, Budget: &budget, Renderers: map[string]*plan.Renderer{}}
+		o := plan.HostPlan{
+			Before:    tx.Before(),
+			After:     tx,
+			Host:      p.host,
+			See:       see,
+			Budget:    &budget,
+			Renderers: map[string]*plan.Renderer{},
+		}
 		doc := model.PlanHost{ID: p.host.ID, Environment: p.env, Host: p.host.Name, Changes: []model.PlanChange{}}
 		changes := agents.ByNumber(byHost[p.host.ID])
 		if i := machines[p.host.ID]; i != nil {
@@ -217,8 +229,8 @@ func hostsInDryRun(ctx context.Context, tx *state.Tx) ([]string, error) {
 	return slices.Compact(ids), nil
 }
 
-// newMachines returns the instances, by host, whose provisioning the write begins or retries. Their changes are queued only when
-// their agents have enrolled.
+// newMachines returns the instances, by host, whose provisioning the write begins or retries. Their changes are queued
+// only when their agents have enrolled.
 func newMachines(tx *state.Tx) map[string]*model.InstanceRow {
 	out := map[string]*model.InstanceRow{}
 	for _, e := range state.Changed[model.InstanceRow](tx) {
@@ -232,7 +244,8 @@ func newMachines(tx *state.Tx) map[string]*model.InstanceRow {
 	return out
 }
 
-// planInstallation plans what will be installed on a new machine once its agent has enrolled, using the properties known so far.
+// planInstallation plans what will be installed on a new machine once its agent has enrolled, using the properties
+// known so far.
 func planInstallation(tx *state.Tx, h *model.HostRow, i *model.InstanceRow) ([]*model.Change, error) {
 	i, _ = state.Edit[model.InstanceRow](tx, i.HostID)
 	i.Properties = knownProperties(h, i, nil)
@@ -246,7 +259,14 @@ func planInstallation(tx *state.Tx, h *model.HostRow, i *model.InstanceRow) ([]*
 	var out []*model.Change
 	for _, ctx := range plan.ContextsByPosition(tx, h.ID) {
 		if d := plan.Install(tx, ctx); len(d.Tasks) > 0 {
-			out = append(out, &model.Change{HostID: h.ID, OrderNum: first + len(out), Description: d.Description, Tasks: d.Tasks, Secrets: d.Secrets, Warnings: d.Warnings})
+			out = append(out, &model.Change{
+				HostID:      h.ID,
+				OrderNum:    first + len(out),
+				Description: d.Description,
+				Tasks:       d.Tasks,
+				Secrets:     d.Secrets,
+				Warnings:    d.Warnings,
+			})
 		}
 	}
 	return out, nil

@@ -21,26 +21,39 @@ import (
 	"github.com/muster-hq/muster/fsm/state"
 )
 
-// CreateEnrollToken stores the public key of a new enrollment token. uses is how many agents may enroll with it, 0 for any number; a
-// zero expires means never. The caller generates id and key, and shows the private key once. Errors: NotFound (the environment),
-// Invalid.
-func CreateEnrollToken(tx *state.Tx, envID, id string, key ed25519.PublicKey, uses int, expires time.Time, creator string) (*model.EnrollToken, error) {
+// CreateEnrollToken stores the public key of a new enrollment token. uses is how many agents may enroll with it, 0 for
+// any number; a zero expires means never. The caller generates id and key, and shows the private key once. Errors:
+// NotFound (the environment), Invalid.
+func CreateEnrollToken(
+	tx *state.Tx, envID, id string, key ed25519.PublicKey, uses int, expires time.Time, creator string,
+) (*model.EnrollToken, error) {
 	env, ok := state.Get[model.EnvironmentRow](tx, envID)
 	if !ok || env.Deleting != nil || !lookup.OrgKept(tx, env.OrgID) {
 		return nil, model.Errorf(model.NotFound, "environment not found")
 	}
 	if uses < 0 {
-		return nil, model.Errorf(model.Invalid, "uses is %d: give how many machines may enroll with the token, or 0 for any number", uses)
+		return nil, model.Errorf(model.Invalid,
+			"uses is %d: give how many machines may enroll with the token, or 0 for any number", uses)
 	}
 	if !expires.IsZero() && !expires.After(tx.Now()) {
-		return nil, model.Errorf(model.Invalid, "expires is %s, which is in the past: give a future time, or leave it out", expires.Format(time.RFC3339))
+		return nil, model.Errorf(model.Invalid, "expires is %s, which is in the past: give a future time, or leave it out",
+			expires.Format(time.RFC3339))
 	}
-	t := &model.EnrollToken{ID: id, OrgID: env.OrgID, EnvID: envID, PublicKey: key, Uses: uses, Expires: expires, Created: tx.Now(), Creator: creator}
+	t := &model.EnrollToken{
+		ID:        id,
+		OrgID:     env.OrgID,
+		EnvID:     envID,
+		PublicKey: key,
+		Uses:      uses,
+		Expires:   expires,
+		Created:   tx.Now(),
+		Creator:   creator,
+	}
 	return t, state.Put(tx, t)
 }
 
-// TokenKey returns the public key of an enrollment token, even if it is used up or expired: its holder may log in to learn why
-// enrolling fails. The token may be that of a discovery. Error: NotFound.
+// TokenKey returns the public key of an enrollment token, even if it is used up or expired: its holder may log in to
+// learn why enrolling fails. The token may be that of a discovery. Error: NotFound.
 func TokenKey(r state.Reader, id string) (ed25519.PublicKey, error) {
 	if t, ok := state.Get[model.EnrollToken](r, id); ok {
 		return t.PublicKey, nil
@@ -90,7 +103,8 @@ func hostNames() *regexp.Regexp { return regexp.MustCompile(`^[A-Za-z0-9][A-Za-z
 
 func checkRequestedName(name string) error {
 	if !hostNames().MatchString(name) {
-		return model.Errorf(model.Invalid, "the host name %.260q is invalid: give one of letters, digits, dots and dashes with --name", name)
+		return model.Errorf(model.Invalid,
+			"the host name %.260q is invalid: give one of letters, digits, dots and dashes with --name", name)
 	}
 	return nil
 }
@@ -125,31 +139,38 @@ func properties(facts map[string]string) []model.Property {
 	return out
 }
 
-// checkValue returns Invalid for a value that could add lines or words to a file that contains it: settings of other hosts may link to it.
+// checkValue returns Invalid for a value that could add lines or words to a file that contains it: settings of other
+// hosts may link to it.
 func checkValue(p model.Property) error {
 	addr, err := netip.ParseAddr(p.Value)
 	switch {
 	case len(p.Value) > maxFactValue:
-		return model.Errorf(model.Invalid, "property %q: the value has %d bytes: give at most %d", p.Key, len(p.Value), maxFactValue)
+		return model.Errorf(model.Invalid, "property %q: the value has %d bytes: give at most %d",
+			p.Key, len(p.Value), maxFactValue)
 	case !utf8.ValidString(p.Value) || strings.ContainsFunc(p.Value, func(r rune) bool { return !unicode.IsPrint(r) }):
-		return model.Errorf(model.Invalid, "property %q: the value %q is invalid: give printable text on one line", p.Key, p.Value)
-	case (strings.HasPrefix(p.Key, "ip.") || p.Key == "publicIp") && (err != nil || addr.Zone() != ""): // a zone may be any text
-		return model.Errorf(model.Invalid, "property %q: the value %q is not an IP address: give one such as 192.0.2.1", p.Key, p.Value)
+		return model.Errorf(model.Invalid, "property %q: the value %q is invalid: give printable text on one line",
+			p.Key, p.Value)
+	case (strings.HasPrefix(p.Key, "ip.") || p.Key == "publicIp") && (err != nil || addr.Zone() != ""):
+		// A zone may be any text.
+		return model.Errorf(model.Invalid, "property %q: the value %q is not an IP address: give one such as 192.0.2.1",
+			p.Key, p.Value)
 	}
 	return nil
 }
 
 // knownProperties merges the host's name, the properties known before the agent enrolled, and the agent's facts.
 func knownProperties(h *model.HostRow, i *model.InstanceRow, facts map[string]string) []model.Property {
-	return sortedProperties(sortedProperties([]model.Property{{Key: "hostname", Value: h.Name}}, i.Properties), properties(facts))
+	return sortedProperties(sortedProperties([]model.Property{{Key: "hostname", Value: h.Name}}, i.Properties),
+		properties(facts))
 }
 
-// Enroll makes a machine a host in the token's environment. If the same agent repeats its request, it gets the same response and the
-// token is not used again. A DEFINED host of the requested name is taken over, unless the name would give the machine more
-// than the token allows (gainByName). One that has an agent is not. A name proves nothing: any holder of the token could claim it.
+// Enroll makes a machine a host in the token's environment. If the same agent repeats its request, it gets the same
+// response and the token is not used again. A DEFINED host of the requested name is taken over, unless the name would
+// give the machine more than the token allows (gainByName). One that has an agent is not. A name proves nothing: any
+// holder of the token could claim it.
 //
-// Errors, which are shown at the machine: NotFound (the token), Forbidden (used up, expired, gainByName), Conflict (the name), Invalid (the name),
-// Gone (answers e.Again: yes), ErrSuspended.
+// Errors, which are shown at the machine: NotFound (the token), Forbidden (used up, expired, gainByName), Conflict (the
+// name), Invalid (the name), Gone (answers e.Again: yes), ErrSuspended.
 func Enroll(tx *state.Tx, e Enrollment) (*model.Agent, error) {
 	token, ok := state.Edit[model.EnrollToken](tx, e.TokenID)
 	if ok {
@@ -157,19 +178,23 @@ func Enroll(tx *state.Tx, e Enrollment) (*model.Agent, error) {
 		ok = err == nil || token.InstanceID != "" // the host of a provisioned machine may have moved
 	}
 	if !ok {
-		return nil, model.Errorf(model.NotFound, "unknown enrollment token: it was deleted, or belongs to another cluster; ask for a new one")
+		return nil, model.Errorf(model.NotFound,
+			"unknown enrollment token: it was deleted, or belongs to another cluster; ask for a new one")
 	}
 	if a, ok := state.Get[model.Agent](tx, e.AgentID); ok {
 		if a.TokenID == e.TokenID && bytes.Equal(a.PublicKey, e.PublicKey) {
 			return a, nil
 		}
-		return nil, model.Errorf(model.Conflict, "this agent is enrolled already: start it without a token, or empty its state directory to enroll it again")
+		return nil, model.Errorf(model.Conflict,
+			"this agent is enrolled already: start it without a token, or empty its state directory to enroll it again")
 	}
 	if !token.Expires.IsZero() && !tx.Now().Before(token.Expires) {
-		return nil, model.Errorf(model.Forbidden, "the enrollment token expired at %s: ask for a new one", token.Expires.UTC().Format(time.RFC3339))
+		return nil, model.Errorf(model.Forbidden, "the enrollment token expired at %s: ask for a new one",
+			token.Expires.UTC().Format(time.RFC3339))
 	}
 	if token.Uses > 0 && token.Used >= token.Uses {
-		return nil, model.Errorf(model.Forbidden, "the enrollment token was valid for %d enrollment(s) and is used up: ask for a new one", token.Uses)
+		return nil, model.Errorf(model.Forbidden,
+			"the enrollment token was valid for %d enrollment(s) and is used up: ask for a new one", token.Uses)
 	}
 	a, err := enrollWith(tx, token, e)
 	if err != nil {
@@ -198,8 +223,14 @@ func enrollWith(tx *state.Tx, token *model.EnrollToken, e Enrollment) (*model.Ag
 		return nil, err
 	}
 	a := &model.Agent{
-		ID: e.AgentID, OrgID: token.OrgID, EnvID: host.EnvID(), HostID: host.Key(), PublicKey: e.PublicKey, SealingKey: e.SealingKey,
-		TokenID: e.TokenID, Enrolled: tx.Now(),
+		ID:         e.AgentID,
+		OrgID:      token.OrgID,
+		EnvID:      host.EnvID(),
+		HostID:     host.Key(),
+		PublicKey:  e.PublicKey,
+		SealingKey: e.SealingKey,
+		TokenID:    e.TokenID,
+		Enrolled:   tx.Now(),
 	}
 	if err := agents.OvertakeKeys(tx, a.OrgID, e.Trusted); err != nil {
 		return nil, err
@@ -233,7 +264,8 @@ func hostOfEnrollment(tx *state.Tx, token *model.EnrollToken, e Enrollment) (*mo
 	if token.HostID != "" {
 		h, err := lookup.ByID[model.HostRow](tx, token.OrgID, token.HostID)
 		if err != nil || h.EnvID() != token.EnvID {
-			return nil, model.Errorf(model.Forbidden, "the host of this enrollment token was deleted or moved: ask for a new one")
+			return nil, model.Errorf(model.Forbidden,
+				"the host of this enrollment token was deleted or moved: ask for a new one")
 		}
 		return adoptHost(tx, token.OrgID, token.EnvID, h.Name, token.Labels, properties(e.Facts), e.Report)
 	}
@@ -253,12 +285,15 @@ func hostOfEnrollment(tx *state.Tx, token *model.EnrollToken, e Enrollment) (*mo
 	if err != nil {
 		return nil, err
 	}
-	return nil, model.Errorf(model.Forbidden, "the host %q exists and has %s, and this token was not made for it: choose another name with --name. "+
-		"If this is its machine, enroll it with the line from: muster enroll-token create --host %s -O %q -E %q", h.Name, gain, h.Name, lookup.OrganizationName(tx, token.OrgID), env.Name)
+	return nil, model.Errorf(model.Forbidden,
+		"the host %q exists and has %s, and this token was not made for it: choose another name with --name. "+
+			"If this is its machine, enroll it with the line from: muster enroll-token create --host %s -O %q -E %q",
+		h.Name, gain, h.Name, lookup.OrganizationName(tx, token.OrgID), env.Name)
 }
 
-// gainByName describes what a machine must not get by choosing the name of a host, or returns "". Roles and lists of hosts trust labels
-// and applications, since only people and tokens give them. A label counts before any selector reads it: one may be written later.
+// gainByName describes what a machine must not get by choosing the name of a host, or returns "". Roles and lists of
+// hosts trust labels and applications, since only people and tokens give them. A label counts before any selector reads
+// it: one may be written later.
 func gainByName(tx *state.Tx, token *model.EnrollToken, hostID string) string {
 	h, _ := state.Get[model.HostRow](tx, hostID)
 	if plan.HasSecrets(tx, h) {

@@ -66,7 +66,10 @@ func TestEnrollment(t *testing.T) {
 		{"a long name", rulestest.Enrollment("any", "a4", strings.Repeat("h", 300)), model.Invalid, "--name"},
 	} {
 		t.Run(c.name, func(t *testing.T) {
-			w.Refused(c.code, c.text, func(tx *state.Tx) error { _, err := orchestrate.Enroll(tx, c.e); return err })
+			w.Refused(c.code, c.text, func(tx *state.Tx) error {
+				_, err := orchestrate.Enroll(tx, c.e)
+				return err
+			})
 		})
 	}
 }

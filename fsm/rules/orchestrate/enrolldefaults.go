@@ -10,7 +10,9 @@ import (
 )
 
 // SetTokenDefaults sets the labels and applications of the hosts that enroll with a token. Errors: NotFound, Invalid.
-func SetTokenDefaults(tx *state.Tx, orgID, tokenID string, labels model.Labels, applications []string) (*model.EnrollToken, error) {
+func SetTokenDefaults(
+	tx *state.Tx, orgID, tokenID string, labels model.Labels, applications []string,
+) (*model.EnrollToken, error) {
 	t, ok := state.Edit[model.EnrollToken](tx, tokenID)
 	if !ok || t.OrgID != orgID {
 		return nil, model.Errorf(model.NotFound, "unknown enrollment token")
@@ -32,8 +34,9 @@ func SetTokenDefaults(tx *state.Tx, orgID, tokenID string, labels model.Labels, 
 	return t, state.Put(tx, t)
 }
 
-// SetTokenHosts says which existing hosts a machine may become with a token: only the one with that name, or with takeOver any,
-// even if it has secrets or other labels. Errors: NotFound (the token, the host), Invalid, Conflict (the host has a machine).
+// SetTokenHosts says which existing hosts a machine may become with a token: only the one with that name, or with
+// takeOver any, even if it has secrets or other labels. Errors: NotFound (the token, the host), Invalid, Conflict (the
+// host has a machine).
 func SetTokenHosts(tx *state.Tx, orgID, tokenID, host string, takeOver bool) error {
 	t, ok := state.Edit[model.EnrollToken](tx, tokenID)
 	if !ok || t.OrgID != orgID {
@@ -44,14 +47,17 @@ func SetTokenHosts(tx *state.Tx, orgID, tokenID, host string, takeOver bool) err
 		return state.Put(tx, t)
 	}
 	if takeOver || t.Uses != 1 {
-		return model.Errorf(model.Invalid, "a token for one host works once, and for no other host: leave out uses and takeOver")
+		return model.Errorf(model.Invalid,
+			"a token for one host works once, and for no other host: leave out uses and takeOver")
 	}
 	h, err := lookup.HostByName(tx, orgID, t.EnvID, host)
 	if err != nil {
 		return err
 	}
 	if _, ok := state.Get[model.InstanceRow](tx, h.ID); ok {
-		return model.Errorf(model.Conflict, "the host %q has a machine already: use muster machine reenroll, or muster machine token while it is provisioned", host)
+		return model.Errorf(model.Conflict,
+			"the host %q has a machine already: use muster machine reenroll, or muster machine token while it is provisioned",
+			host)
 	}
 	t.HostID = h.ID
 	return state.Put(tx, t)

@@ -11,12 +11,13 @@ import (
 	"github.com/muster-hq/muster/fsm/state/statetest"
 )
 
-// BenchmarkExpand carries out a deferred plan whose hosts each have a handler and a rendered file. The time is that of one host,
-// planned, committed and applied.
+// BenchmarkExpand carries out a deferred plan whose hosts each have a handler and a rendered file. The time is that of
+// one host, planned, committed and applied.
 func BenchmarkExpand(b *testing.B) {
 	db, env := fleetOf(b, max(b.N, 100))
 	if err := db.Update(b.Context(), func(tx *state.Tx) error {
-		return orchestrate.BulkSettings(tx, env, []model.Setting{{Key: "port", Value: []byte("8080")}}, true, orchestrate.Trigger{Handlers: true})
+		return orchestrate.BulkSettings(tx, env, []model.Setting{{Key: "port", Value: []byte("8080")}},
+			true, orchestrate.Trigger{Handlers: true})
 	}); err != nil {
 		b.Fatal(err)
 	}
@@ -63,13 +64,15 @@ func fleetOf(b *testing.B, hosts int) (*statetest.DB, model.Owner) {
 		if err != nil {
 			return err
 		}
-		return orchestrate.PutFileContent(tx, o.ID, a.ID, "conf", []byte("# ${_host.name}\nlisten ${port};\nserver_name ${_host.name}.example.org;\n"))
+		return orchestrate.PutFileContent(tx, o.ID, a.ID, "conf",
+			[]byte("# ${_host.name}\nlisten ${port};\nserver_name ${_host.name}.example.org;\n"))
 	})
 	for k := 0; k < hosts; k += 20 {
 		must(func(tx *state.Tx) error {
 			for i := k; i < min(k+20, hosts); i++ {
 				name := fmt.Sprintf("h%05d", i)
-				if _, err := orchestrate.CreateHost(tx, env.OrgID, env.ID, model.Host{Name: name, Applications: []string{"web"}}); err != nil {
+				if _, err := orchestrate.CreateHost(tx, env.OrgID, env.ID,
+					model.Host{Name: name, Applications: []string{"web"}}); err != nil {
 					return err
 				}
 				if _, err := orchestrate.AdoptHost(tx, env.OrgID, env.ID, name); err != nil {

@@ -10,8 +10,8 @@ import (
 	"github.com/muster-hq/muster/fsm/state"
 )
 
-// ExposedSetting returns the path of a setting whose value would stop being secret because the transaction renames or deletes a
-// parameter or changes its schema; "" if there is none. Its reads are untracked.
+// ExposedSetting returns the path of a setting whose value would stop being secret because the transaction renames or
+// deletes a parameter or changes its schema; "" if there is none. Its reads are untracked.
 func ExposedSetting(tx *state.Tx, orgID string) string {
 	r := tx.Untracked()
 	lost := map[string]*model.Secrecy{}
@@ -40,11 +40,13 @@ func ExposedSetting(tx *state.Tx, orgID string) string {
 	return ""
 }
 
-// parameterEdit is an application, platform or distribution before and after a transaction; is is nil if it was deleted.
+// parameterEdit is an application, platform or distribution before and after a transaction; is is nil if it was
+// deleted.
 type parameterEdit struct{ was, is model.TemplatedRow }
 
 func parameterEdits(tx *state.Tx) (out []parameterEdit) {
-	return append(append(editsOf[model.ApplicationRow](tx), editsOf[model.PlatformRow](tx)...), editsOf[model.DistributionRow](tx)...)
+	return append(append(editsOf[model.ApplicationRow](tx), editsOf[model.PlatformRow](tx)...),
+		editsOf[model.DistributionRow](tx)...)
 }
 
 func editsOf[T any, P interface {
@@ -88,7 +90,8 @@ func lostSecrets(was, is model.TemplatedRow) map[string]*model.Secrecy {
 	return out
 }
 
-// exposedBelow returns the path of a plain setting with the key at an application, platform or distribution, or at one of its contexts.
+// exposedBelow returns the path of a plain setting with the key at an application, platform or distribution, or at one
+// of its contexts.
 func exposedBelow(r state.Reader, ofID, key string, secrecy *model.Secrecy) string {
 	if hasPlainSetting(r, ofID, key, secrecy) {
 		return "settings/" + key
@@ -147,7 +150,8 @@ func sameJSON(a, b json.RawMessage) bool {
 // AddedLinks returns the link settings that a transaction creates or redirects.
 func AddedLinks(tx *state.Tx) []state.RowChange[model.SettingRow] {
 	return slices.DeleteFunc(state.Changed[model.SettingRow](tx), func(e state.RowChange[model.SettingRow]) bool {
-		return e.New == nil || e.New.Kind() != model.SettingLink || (e.Old != nil && e.Old.Link == e.New.Link && e.Old.Kind() == model.SettingLink)
+		return e.New == nil || e.New.Kind() != model.SettingLink ||
+			(e.Old != nil && e.Old.Link == e.New.Link && e.Old.Kind() == model.SettingLink)
 	})
 }
 

@@ -23,10 +23,13 @@ func TestExposedSetting(t *testing.T) {
 		want string
 	}{
 		"another schema": {func(tx *state.Tx) error {
-			_, err := orchestrate.UpdateParameter(tx, w.Org, app, "Password", []byte(`{"value": null, "schema": {"type": "string"}}`))
+			_, err := orchestrate.UpdateParameter(tx, w.Org, app, "Password",
+				[]byte(`{"value": null, "schema": {"type": "string"}}`))
 			return err
 		}, "/settings/pw"},
-		"deletion":          {func(tx *state.Tx) error { return orchestrate.DeleteParameter(tx, w.Org, app, "Password") }, "/settings/pw"},
+		"deletion": {func(tx *state.Tx) error {
+			return orchestrate.DeleteParameter(tx, w.Org, app, "Password")
+		}, "/settings/pw"},
 		"another parameter": {func(tx *state.Tx) error { return orchestrate.DeleteParameter(tx, w.Org, app, "Port") }, ""},
 	} {
 		opened := ""

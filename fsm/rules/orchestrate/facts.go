@@ -27,8 +27,8 @@ func HasPendingFacts(r state.Reader) bool {
 	return len(state.Keys[model.FactsRow](r, model.PendingFacts)) > 0
 }
 
-// WorkOnFacts plans changed facts until ctx ends or the store fails. wait returns when there may be some. Slow templates delay only their own
-// organization.
+// WorkOnFacts plans changed facts until ctx ends or the store fails. wait returns when there may be some. Slow
+// templates delay only their own organization.
 func WorkOnFacts(ctx context.Context, s Store, wait func(ctx context.Context) error) error {
 	slow := &limits.Background{}
 	defer slow.Wait()
@@ -44,8 +44,8 @@ func WorkOnFacts(ctx context.Context, s Store, wait func(ctx context.Context) er
 	return nil
 }
 
-// PlanFacts plans the changed facts of the hosts that are due, each in a commit of its own. With slow, it leaves organizations that take long
-// to the background. Errors are those of the store.
+// PlanFacts plans the changed facts of the hosts that are due, each in a commit of its own. With slow, it leaves
+// organizations that take long to the background. Errors are those of the store.
 func PlanFacts(ctx context.Context, s Store, slow *limits.Background) (err error) {
 	view, err := s.View(ctx)
 	if err != nil {
@@ -58,7 +58,9 @@ func PlanFacts(ctx context.Context, s Store, slow *limits.Background) (err error
 		}
 	}
 	for orgID, hosts := range due {
-		if failure := slow.Do(orgID, func() error { return planFactsOf(ctx, s, hosts) }); !errors.Is(failure, limits.ErrPending) {
+		if failure := slow.Do(orgID, func() error {
+			return planFactsOf(ctx, s, hosts)
+		}); !errors.Is(failure, limits.ErrPending) {
 			err = errors.Join(err, failure)
 		}
 	}
@@ -79,8 +81,8 @@ func planFactsOf(ctx context.Context, s Store, hosts []string) error {
 	return nil
 }
 
-// planFacts makes the reported facts of a host those of its applications, and queues the differences. With a failure, the applications
-// that would change keep their facts for that reason.
+// planFacts makes the reported facts of a host those of its applications, and queues the differences. With a failure,
+// the applications that would change keep their facts for that reason.
 func planFacts(tx *state.Tx, hostID string, failure error) error {
 	tx.SetActor("")
 	if err := CatchUp(tx, hostID); err != nil {
@@ -99,7 +101,13 @@ func planFacts(tx *state.Tx, hostID string, failure error) error {
 	if err := state.Put(tx, &model.FactsRow{OrgID: old.OrgID, HostID: hostID, Digest: digest}); err != nil {
 		return err
 	}
-	row := model.FactsRow{OrgID: old.OrgID, HostID: hostID, Digest: digest, Held: map[string]model.HeldFacts{}, Planned: tx.Now()}
+	row := model.FactsRow{
+		OrgID:   old.OrgID,
+		HostID:  hostID,
+		Digest:  digest,
+		Held:    map[string]model.HeldFacts{},
+		Planned: tx.Now(),
+	}
 	for _, ctx := range plan.ContextsByPosition(tx, hostID) {
 		previous := plan.FactsDigest(before, hostID, ctx.ID)
 		changed := changedFacts(plan.DecodeFacts(tx, old.OrgID, previous), facts)
@@ -111,7 +119,11 @@ func planFacts(tx *state.Tx, hostID string, failure error) error {
 			why = "it keeps the earlier facts: " + failure.Error()
 		}
 		if why != "" {
-			row.Held[ctx.ID] = model.HeldFacts{Digest: previous, Why: agents.Truncate(why, agents.MaxError), Values: old.Held[ctx.ID].Values}
+			row.Held[ctx.ID] = model.HeldFacts{
+				Digest: previous,
+				Why:    agents.Truncate(why, agents.MaxError),
+				Values: old.Held[ctx.ID].Values,
+			}
 		} else if _, err := QueueChange(tx, hostID, d); err != nil {
 			return err
 		}
@@ -155,8 +167,8 @@ func changedFacts(was, is map[string]json.RawMessage) (names []string) {
 	return slices.Compact(names)
 }
 
-// applyWithNewFacts queues all resources of an application on a host. If it has kept earlier facts, it gets the new ones, and loses the
-// resources that these do not declare.
+// applyWithNewFacts queues all resources of an application on a host. If it has kept earlier facts, it gets the new
+// ones, and loses the resources that these do not declare.
 func applyWithNewFacts(tx *state.Tx, ctx *model.ContextRow) error {
 	if err := CatchUp(tx, ctx.HostID); err != nil {
 		return err

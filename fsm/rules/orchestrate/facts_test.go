@@ -24,7 +24,10 @@ func TestFactsOfAgentsTakeLittleSpace(t *testing.T) {
 		e.Facts[fmt.Sprintf("z%04d", i)] = strings.Repeat("x", 1000)
 	}
 	before := state.StoredBytes(w.DB.Local(), w.Org)
-	w.Do(func(tx *state.Tx) error { _, err := orchestrate.Enroll(tx, e); return err })
+	w.Do(func(tx *state.Tx) error {
+		_, err := orchestrate.Enroll(tx, e)
+		return err
+	})
 	if grown := state.StoredBytes(w.DB.Local(), w.Org) - before; grown > 64<<10 {
 		t.Errorf("an enrollment stores %d bytes", grown)
 	}
@@ -45,8 +48,14 @@ func TestFactsBecomeProperties(t *testing.T) {
 	w.Token("any", 0, time.Time{})
 	e := rulestest.Enrollment("any", "a1", "h1")
 	e.Facts = map[string]string{
-		"ip.eth0": "192.0.2.7", "hostname": "box", "os": "debian", "empty": "", "": "x", "b c": "x", "9": "x",
-		"big": strings.Repeat("x", 2000),
+		"ip.eth0":  "192.0.2.7",
+		"hostname": "box",
+		"os":       "debian",
+		"empty":    "",
+		"":         "x",
+		"b c":      "x",
+		"9":        "x",
+		"big":      strings.Repeat("x", 2000),
 	}
 	for i := range 300 {
 		e.Facts[fmt.Sprintf("z%03d", i)] = "x"
@@ -93,7 +102,8 @@ func TestFactsBecomeProperties(t *testing.T) {
 func TestFactsAddNothingToFilesOfOtherHosts(t *testing.T) {
 	t.Parallel()
 	w := rulestest.New(t)
-	id := w.App(`{"name": "a", "files": [{"name": "f", "path": "/f", "template": {"name": "f", "delimiter": {"start": "${", "end": "}"}}}]}`)
+	id := w.App(
+		`{"name": "a", "files": [{"name": "f", "path": "/f", "template": {"name": "f", "delimiter": {"start": "${", "end": "}"}}}]}`)
 	w.Content(id, "f", "peer=${peer}")
 	reader := w.Host("reader", "a")
 	w.Token("any", 0, time.Time{})
@@ -114,13 +124,23 @@ func TestFactsAddNothingToFilesOfOtherHosts(t *testing.T) {
 	} {
 		name := fmt.Sprintf("host%d", i)
 		w.Do(func(tx *state.Tx) error {
-			_, err := orchestrate.CreateHost(tx, w.Org, w.Env, model.Host{Name: name, Settings: []model.Setting{{Key: "about", Property: c.key}}})
+			_, err := orchestrate.CreateHost(tx, w.Org, w.Env, model.Host{
+				Name:     name,
+				Settings: []model.Setting{{Key: "about", Property: c.key}},
+			})
 			return err
 		})
 		e := rulestest.Enrollment("any", name, name)
 		e.Facts = map[string]string{c.key: c.value}
-		w.Do(func(tx *state.Tx) error { _, err := orchestrate.Enroll(tx, e); return err })
-		w.Set(w.Owner(model.LevelHost, reader), model.Setting{Key: "peer", Value: rulestest.Value(`"none"`), Link: "organizations/Demo/environments/Default/hosts/" + name + "/settings/about"})
+		w.Do(func(tx *state.Tx) error {
+			_, err := orchestrate.Enroll(tx, e)
+			return err
+		})
+		w.Set(w.Owner(model.LevelHost, reader), model.Setting{
+			Key:   "peer",
+			Value: rulestest.Value(`"none"`),
+			Link:  "organizations/Demo/environments/Default/hosts/" + name + "/settings/about",
+		})
 		if got := w.Rendered(reader, "a", "f"); got != c.want {
 			t.Errorf("%s=%q: the other host's file is %q, want %q", c.key, c.value, got, c.want)
 		}

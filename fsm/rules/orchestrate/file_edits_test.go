@@ -100,7 +100,8 @@ func TestEditedFileIsAppliedOnHosts(t *testing.T) {
 		w := rulestest.New(t)
 		var dist string
 		w.Do(func(tx *state.Tx) error {
-			d, err := orchestrate.CreateDistribution(tx, w.Org, model.Distribution{Name: "d", Files: []model.File{{Name: "ks", Path: "/ks"}}}, "")
+			d, err := orchestrate.CreateDistribution(tx, w.Org,
+				model.Distribution{Name: "d", Files: []model.File{{Name: "ks", Path: "/ks"}}}, "")
 			if err == nil {
 				dist = d.ID
 			}
@@ -128,7 +129,8 @@ func TestEditedFileOnManyHostsIsDeferred(t *testing.T) {
 		if got := w.Steps(h); got != "apply files /etc/conf, apply services nginx restart[0]" {
 			t.Fatalf("host %s: %s", h, got)
 		}
-		if text, ok := state.Content(w.DB.Local(), w.Org, c.Tasks[0].Content); !ok || !strings.HasSuffix(string(text), " serves 80\n") {
+		if text, ok := state.Content(w.DB.Local(), w.Org, c.Tasks[0].Content); !ok ||
+			!strings.HasSuffix(string(text), " serves 80\n") {
 			t.Fatalf("host %s gets %q", h, text)
 		}
 	}

@@ -17,9 +17,11 @@ const FileLinkLife = time.Hour
 // maxFileLinks is how many unused URLs a host may have. A new one replaces the oldest.
 const maxFileLinks = 64
 
-// CreateFileLink stores a one-time URL of a context's file and returns when it expires. digest is model.HashSecret of the token
-// in the URL; the token itself is not stored. Errors: NotFound, Forbidden (the file contains what see hides).
-func CreateFileLink(tx *state.Tx, orgID, hostID string, owner model.Owner, file, digest string, see plan.See) (time.Time, error) {
+// CreateFileLink stores a one-time URL of a context's file and returns when it expires. digest is model.HashSecret of
+// the token in the URL; the token itself is not stored. Errors: NotFound, Forbidden (the file contains what see hides).
+func CreateFileLink(
+	tx *state.Tx, orgID, hostID string, owner model.Owner, file, digest string, see plan.See,
+) (time.Time, error) {
 	k := lookup.TemplatedOfOwner(tx, owner)
 	if k == nil || owner.OrgID != orgID {
 		return time.Time{}, model.Errorf(model.NotFound, "context not found")
@@ -27,14 +29,24 @@ func CreateFileLink(tx *state.Tx, orgID, hostID string, owner model.Owner, file,
 	if _, err := lookup.FindFile(k, file); err != nil {
 		return time.Time{}, err
 	}
-	_, read, _ := plan.RenderFor(tx, k, owner, hostID, file, plan.SeeAll, plan.Boot{}) // an error is reported when the file is read
+	// An error is reported when the file is read.
+	_, read, _ := plan.RenderFor(tx, k, owner, hostID, file, plan.SeeAll, plan.Boot{})
 	if !see.All(read) {
-		return time.Time{}, model.Errorf(model.Forbidden, "file %q contains settings that you may not see: ask a member of the organization's group users for the address", file)
+		return time.Time{}, model.Errorf(model.Forbidden,
+			"file %q contains settings that you may not see: ask a member of the organization's group users for the address",
+			file)
 	}
 	trimFileLinks(tx, hostID)
 	l := &model.FileLinkRow{
-		Digest: digest, OrgID: orgID, HostID: hostID, Owner: owner, File: file,
-		Made: tx.Now(), Expires: tx.Now().Add(FileLinkLife), Actor: tx.Actor(), Sources: read,
+		Digest:  digest,
+		OrgID:   orgID,
+		HostID:  hostID,
+		Owner:   owner,
+		File:    file,
+		Made:    tx.Now(),
+		Expires: tx.Now().Add(FileLinkLife),
+		Actor:   tx.Actor(),
+		Sources: read,
 	}
 	return l.Expires, state.Put(tx, l)
 }
@@ -66,8 +78,9 @@ func GetFileLink(r state.Reader, digest string) (*model.FileLinkRow, error) {
 	return l, nil
 }
 
-// UseFileLink renders the file of a one-time URL and deletes the URL, so of two concurrent requests one succeeds. Commit also after
-// an error, so that a URL causes one rendering at most. It is invalid once the file reads other settings than when the URL was made. Errors: NotFound, Invalid (the template's error).
+// UseFileLink renders the file of a one-time URL and deletes the URL, so of two concurrent requests one succeeds.
+// Commit also after an error, so that a URL causes one rendering at most. It is invalid once the file reads other
+// settings than when the URL was made. Errors: NotFound, Invalid (the template's error).
 func UseFileLink(tx *state.Tx, digest string, boot plan.Boot) ([]byte, error) {
 	l, err := GetFileLink(tx, digest)
 	if err != nil {

@@ -10,9 +10,9 @@ import (
 	"github.com/muster-hq/muster/fsm/state"
 )
 
-// An application with more than pageSize files stores them outside its row, as contents in two levels: the row names indexes, and an index
-// names pages. The number of a file decides its page, so a change of one file writes one page, one index and the row. Readers get the row
-// with all its files.
+// An application with more than pageSize files stores them outside its row, as contents in two levels: the row names
+// indexes, and an index names pages. The number of a file decides its page, so a change of one file writes one page,
+// one index and the row. Readers get the row with all its files.
 const (
 	pageSize     = 32      // files in a page, and pages in an index
 	maxPageBytes = 4 << 20 // of all pages of an application
@@ -84,7 +84,8 @@ func storeApplication(tx *state.Tx, a *model.ApplicationRow) (*model.Application
 	return &row, nil
 }
 
-// storePages returns the pages of an application. It writes those that differ from the ones that the row was loaded from.
+// storePages returns the pages of an application. It writes those that differ from the ones that the row was loaded
+// from.
 func storePages(tx *state.Tx, a *model.ApplicationRow) (pages []model.PageRef, err error) {
 	loaded := map[int]model.PageRef{} // by the number of the first file
 	for _, ref := range a.Pages {
@@ -106,7 +107,8 @@ func storePages(tx *state.Tx, a *model.ApplicationRow) (pages []model.PageRef, e
 		size = size + ref.Size
 	}
 	if size > maxPageBytes {
-		return nil, model.Errorf(model.TooLarge, "the descriptions of the files of application %q take %d bytes, but the maximum is %d: move files into a tree, or to another application",
+		return nil, model.Errorf(model.TooLarge, "the descriptions of the files of application %q take %d bytes, "+
+			"but the maximum is %d: move files into a tree, or to another application",
 			a.Name, size, maxPageBytes)
 	}
 	return pages, nil

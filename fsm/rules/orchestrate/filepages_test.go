@@ -85,11 +85,13 @@ func TestChangeOfOneFileIsSmallAmongThousands(t *testing.T) {
 		if max(sizes[0], sizes[1], sizes[2], sizes[3]) > 12<<10 {
 			t.Error("a commit has more than 12 KiB")
 		}
-		if got := w.Steps(h); strings.Count(got, "/srv/f") != 5 { // the release repeats the open applies, which may be its successors
+		// The release repeats the open applies, which may be its successors.
+		if got := w.Steps(h); strings.Count(got, "/srv/f") != 5 {
 			t.Errorf("the host gets %.300s", got)
 		}
 		files, err := document.Files(w.DB.Local(), w.Org, id)
-		if err != nil || len(files) != n || files[7].Name != "renamed" || files[7].UUID != old.UUID || files[8].UUID == old.UUID || files[n-1].Name != "added" {
+		if err != nil || len(files) != n || files[7].Name != "renamed" || files[7].UUID != old.UUID ||
+			files[8].UUID == old.UUID || files[n-1].Name != "added" {
 			t.Errorf("%d files, want %d in their order and with their ids: %v", len(files), n, err)
 		}
 		if got := w.Rendered(h, "many", "renamed"); got != "f8 on h1" {
@@ -112,7 +114,8 @@ func TestCloneOfThousandsOfFilesOutlivesItsOriginal(t *testing.T) {
 	w.Do(func(tx *state.Tx) error { return orchestrate.DeleteApplication(tx, w.Org, id) })
 	collectContents(w)
 	w.DB.Restore(t, w.DB.Save(t))
-	if got, err := orchestrate.FileContent(w.DB.Local(), w.Org, clone.ID, "f1050"); string(got) != "f1050 on ${_host.name}" || stores(w, "only in the original") {
+	if got, err := orchestrate.FileContent(w.DB.Local(), w.Org, clone.ID,
+		"f1050"); string(got) != "f1050 on ${_host.name}" || stores(w, "only in the original") {
 		t.Errorf("the clone has %q (%v), or the original's content stays", got, err)
 	}
 	w.Do(func(tx *state.Tx) error { return orchestrate.DeleteApplication(tx, w.Org, clone.ID) })
@@ -150,8 +153,9 @@ func TestFilesBeyondTheLimitsAreRefused(t *testing.T) {
 		return err
 	})
 	id := w.App(string(model.ToJSON(withFiles(model.MaxFiles))))
-	w.Refused(model.TooLarge, `"many" would have 10001 files, counting all entries of its trees, but the maximum is 10000`, func(tx *state.Tx) error {
-		_, err := orchestrate.CreateFile(tx, w.Org, id, model.File{Name: "more", Path: "/more"})
-		return err
-	})
+	w.Refused(model.TooLarge, `"many" would have 10001 files, counting all entries of its trees, but the maximum is 10000`,
+		func(tx *state.Tx) error {
+			_, err := orchestrate.CreateFile(tx, w.Org, id, model.File{Name: "more", Path: "/more"})
+			return err
+		})
 }

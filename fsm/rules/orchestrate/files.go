@@ -23,8 +23,8 @@ func clearFile(doc model.File) model.File {
 	return a.Files[0]
 }
 
-// CreateFile adds a file. Hosts with the application get it once its content is uploaded. Errors: NotFound, Invalid, Conflict (the name is
-// taken, it is locked).
+// CreateFile adds a file. Hosts with the application get it once its content is uploaded. Errors: NotFound, Invalid,
+// Conflict (the name is taken, it is locked).
 func CreateFile(tx *state.Tx, orgID, ofID string, doc model.File) (model.File, error) {
 	k, err := editTemplated(tx, orgID, ofID)
 	if err != nil {
@@ -44,8 +44,8 @@ func CreateFile(tx *state.Tx, orgID, ofID string, doc model.File) (model.File, e
 	return document.DescribeFile(k, model.FileNamed(k, doc.Name)), nil
 }
 
-// withFileChanges calls put for a row whose files changed, and queues the differences on the hosts with the application. Files of
-// platforms and distributions are read when a machine is made.
+// withFileChanges calls put for a row whose files changed, and queues the differences on the hosts with the
+// application. Files of platforms and distributions are read when a machine is made.
 func withFileChanges(tx *state.Tx, k model.TemplatedRow, put func(*state.Tx, model.TemplatedRow) error) error {
 	if a, ok := k.(*model.ApplicationRow); ok {
 		return applyEdit(tx, a.OrgID, a.ID, false, func() error { return put(tx, a) })
@@ -53,8 +53,9 @@ func withFileChanges(tx *state.Tx, k model.TemplatedRow, put func(*state.Tx, mod
 	return put(tx, k)
 }
 
-// UpdateFile changes a file and queues the differences on the hosts with its application. Renaming it keeps the content and updates the
-// handlers. Errors: NotFound, Invalid (also if the content is no template with the new delimiter), Conflict.
+// UpdateFile changes a file and queues the differences on the hosts with its application. Renaming it keeps the content
+// and updates the handlers. Errors: NotFound, Invalid (also if the content is no template with the new delimiter),
+// Conflict.
 func UpdateFile(tx *state.Tx, orgID, ofID, name string, patch []byte) (model.File, error) {
 	k, err := editTemplated(tx, orgID, ofID)
 	if err != nil {
@@ -103,8 +104,8 @@ func contentOf(r state.Reader, orgID string, st model.FileState) []byte {
 	return content
 }
 
-// DeleteFile deletes a file, also from the hosts with its application unless another application declares it. Errors: NotFound, Conflict (a
-// handler names it, it is locked).
+// DeleteFile deletes a file, also from the hosts with its application unless another application declares it. Errors:
+// NotFound, Conflict (a handler names it, it is locked).
 func DeleteFile(tx *state.Tx, orgID, ofID, name string) error {
 	k, err := editTemplated(tx, orgID, ofID)
 	if err != nil {
@@ -127,14 +128,16 @@ func checkNotInHandlers(a *model.ApplicationRow, name string) error {
 	for i, h := range a.Document.Handlers {
 		for _, do := range h.Do {
 			if kind, file, _ := do.Target(); kind == "file" && file == name {
-				return model.Errorf(model.Conflict, "handler %d of application %q names the file %q: change the handler first", i+1, a.Name, name)
+				return model.Errorf(model.Conflict, "handler %d of application %q names the file %q: change the handler first",
+					i+1, a.Name, name)
 			}
 		}
 	}
 	return nil
 }
 
-// FileContent returns the uploaded content of a file; it is empty before the first upload (contract section 4.5). Error: NotFound.
+// FileContent returns the uploaded content of a file; it is empty before the first upload (contract section 4.5).
+// Error: NotFound.
 func FileContent(r state.Reader, orgID, ofID, name string) ([]byte, error) {
 	k, err := lookup.TemplatedByID(r, orgID, ofID)
 	if err != nil {
@@ -146,9 +149,9 @@ func FileContent(r state.Reader, orgID, ofID, name string) ([]byte, error) {
 	return contentOf(r, orgID, k.State().Files[name]), nil
 }
 
-// PutFileContent replaces the content of a file and queues the rendered file on the hosts with its application. If a content does not fit a
-// commit, stage it first (state.StageContent). Errors: NotFound, Invalid (the template's error, with line and column), Conflict (locked),
-// TooLarge.
+// PutFileContent replaces the content of a file and queues the rendered file on the hosts with its application. If a
+// content does not fit a commit, stage it first (state.StageContent). Errors: NotFound, Invalid (the template's error,
+// with line and column), Conflict (locked), TooLarge.
 func PutFileContent(tx *state.Tx, orgID, ofID, name string, content []byte) error {
 	return PutFileContents(tx, orgID, ofID, maps.All(map[string][]byte{name: content}))
 }
@@ -194,8 +197,8 @@ func clearParameter(doc model.Parameter, version int) model.Parameter {
 	return a.Parameters[0]
 }
 
-// CreateParameter adds a parameter. Handlers for its key run where the default applies. Errors: NotFound, Invalid, Conflict (the
-// name is taken, it is locked).
+// CreateParameter adds a parameter. Handlers for its key run where the default applies. Errors: NotFound, Invalid,
+// Conflict (the name is taken, it is locked).
 func CreateParameter(tx *state.Tx, orgID, ofID string, doc model.Parameter) (model.Parameter, error) {
 	k, err := editTemplated(tx, orgID, ofID)
 	if err != nil {
@@ -223,9 +226,9 @@ func putParameters(tx *state.Tx, k model.TemplatedRow, keys ...string) error {
 	return withHandlers(tx, all, keys, Trigger{Handlers: true}, func() error { return putTemplated(tx, k) })
 }
 
-// UpdateParameter changes a parameter. Handlers for its key run where the default applies and changes. A masked secret default keeps its
-// value; if the schema changes, the default has to be sent, so that nobody can reveal a secret or guess it from what the schema accepts.
-// Errors: NotFound, Invalid, Conflict.
+// UpdateParameter changes a parameter. Handlers for its key run where the default applies and changes. A masked secret
+// default keeps its value; if the schema changes, the default has to be sent, so that nobody can reveal a secret or
+// guess it from what the schema accepts. Errors: NotFound, Invalid, Conflict.
 func UpdateParameter(tx *state.Tx, orgID, ofID, name string, patch []byte) (model.Parameter, error) {
 	k, err := editTemplated(tx, orgID, ofID)
 	if err != nil {
@@ -259,8 +262,8 @@ func UpdateParameter(tx *state.Tx, orgID, ofID, name string, patch []byte) (mode
 	return document.Parameter(tx, orgID, ofID, doc.Name, lookup.Show{})
 }
 
-// keepSecretDefault puts back the secrets of a default that are masked, or all if no default was sent. Error: Invalid, if they would not stay
-// secret, or if the schema changes: whether the default matches would reveal something of it.
+// keepSecretDefault puts back the secrets of a default that are masked, or all if no default was sent. Error: Invalid,
+// if they would not stay secret, or if the schema changes: whether the default matches would reveal something of it.
 func keepSecretDefault(doc, old *model.Parameter, sent bool) error {
 	previous := model.ParseSecrecy(old.Schema)
 	if previous == nil || len(old.Value) == 0 {
@@ -276,9 +279,11 @@ func keepSecretDefault(doc, old *model.Parameter, sent bool) error {
 	case !kept:
 		return nil
 	case !model.ParseSecrecy(doc.Schema).Covers(previous):
-		return model.Errorf(model.Invalid, "parameter %q is secret: to make it public, send a value with the new schema", old.Name)
+		return model.Errorf(model.Invalid, "parameter %q is secret: to make it public, send a value with the new schema",
+			old.Name)
 	case !sameJSON(doc.Schema, old.Schema):
-		return model.Errorf(model.Invalid, "parameter %q has a secret default: to change the schema, send a default too", old.Name)
+		return model.Errorf(model.Invalid, "parameter %q has a secret default: to change the schema, send a default too",
+			old.Name)
 	}
 	doc.Value = value
 	return nil

@@ -31,8 +31,8 @@ func mergeGates(old model.Gates, patch []byte) (model.Gates, error) {
 	return doc.Gates, doc.Gates.Validate()
 }
 
-// ConcernedHosts returns the ids of the hosts in some environments whose description the deferred plans of a transaction change. Its reads
-// are untracked.
+// ConcernedHosts returns the ids of the hosts in some environments whose description the deferred plans of a
+// transaction change. Its reads are untracked.
 func ConcernedHosts(tx *state.Tx, plans []*model.DeferredPlan, envs map[string]model.Gates) (ids []string, err error) {
 	r := tx.Untracked()
 	for _, p := range plans {

@@ -12,8 +12,8 @@ import (
 	"github.com/muster-hq/muster/fsm/state"
 )
 
-// withGenerated stores a secret for each parameter with generate to which no setting resolves in some contexts, and then runs queue, which
-// plans these contexts. Afterwards it plans for whatever else reads the new settings.
+// withGenerated stores a secret for each parameter with generate to which no setting resolves in some contexts, and
+// then runs queue, which plans these contexts. Afterwards it plans for whatever else reads the new settings.
 func withGenerated(tx *state.Tx, contexts []*model.ContextRow, queue func() error) error {
 	if collectedBy(tx).active { // a later write of the site may bring a shared value
 		return queue()
@@ -32,8 +32,13 @@ func withGenerated(tx *state.Tx, contexts []*model.ContextRow, queue func() erro
 		written := model.OwnerKeys{Owner: model.Owner{Level: model.LevelHost, OrgID: ctx.OrgID, ID: ctx.HostID}}
 		for _, param := range missing {
 			row := &model.SettingRow{
-				ID: model.NewID(), Owner: written.Owner, Name: param.Key, Version: 1,
-				Value: generateSecret(tx, param.Key, param.Generate), Schema: model.SecretSchema(nil), Generated: true,
+				ID:        model.NewID(),
+				Owner:     written.Owner,
+				Name:      param.Key,
+				Version:   1,
+				Value:     generateSecret(tx, param.Key, param.Generate),
+				Schema:    model.SecretSchema(nil),
+				Generated: true,
 			}
 			if err := state.Put(tx, row); err != nil {
 				return err
@@ -55,17 +60,20 @@ func withGenerated(tx *state.Tx, contexts []*model.ContextRow, queue func() erro
 	return planChanges(tx, before, p, planned...)
 }
 
-// generateSecret returns a new secret of n characters for a key. In a dry run it depends only on the key, so that two plans are equal.
+// generateSecret returns a new secret of n characters for a key. In a dry run it depends only on the key, so that two
+// plans are equal.
 func generateSecret(tx *state.Tx, key string, n int) json.RawMessage {
 	if !tx.IsDryRun() {
 		return model.GenerateSecret(n)
 	}
 	sum := sha256.Sum256([]byte(key))
-	sample := strings.NewReplacer("+", "", "/", "").Replace(base64.RawStdEncoding.EncodeToString(sum[:])) // letters and digits, like a real one
+	// letters and digits, like a real one
+	sample := strings.NewReplacer("+", "", "/", "").Replace(base64.RawStdEncoding.EncodeToString(sum[:]))
 	return model.ToJSON(strings.Repeat(sample, n/len(sample)+1)[:n])
 }
 
-// isImporting reports whether an organization is being imported. Its settings are not complete then, and no host has a machine.
+// isImporting reports whether an organization is being imported. Its settings are not complete then, and no host has a
+// machine.
 func isImporting(r state.Reader, orgID string) bool {
 	org, ok := state.Get[model.OrganizationRow](r, orgID)
 	return ok && org.Importing != nil

@@ -48,7 +48,10 @@ func TestGeneratedSecretsDifferSurviveReinstallingAndAreInNoPlan(t *testing.T) {
 		return orchestrate.UninstallApplication(tx, s.Org, a, "db", orchestrate.Trigger{Handlers: true})
 	})
 	s.Settle()
-	shown := []any{s.DryRun(s.Install(a, "db")), lookup.Settings(s.DB.Local(), s.Owner(model.LevelHost, a), lookup.Show{Obfuscate: true})}
+	shown := []any{
+		s.DryRun(s.Install(a, "db")),
+		lookup.Settings(s.DB.Local(), s.Owner(model.LevelHost, a), lookup.Show{Obfuscate: true}),
+	}
 	s.Do(s.Install(a, "db"))
 	if strings.Contains(string(model.ToJSON(append(shown, s.Open(a)))), first) {
 		t.Error("a plan, a change or a masked setting has the secret")
@@ -57,7 +60,10 @@ func TestGeneratedSecretsDifferSurviveReinstallingAndAreInNoPlan(t *testing.T) {
 	s.ExpectFiles("h00", first, first)
 
 	var clone *model.HostRow
-	s.Do(func(tx *state.Tx) (err error) { clone, err = orchestrate.CloneHost(tx, s.Org, a); return err })
+	s.Do(func(tx *state.Tx) (err error) {
+		clone, err = orchestrate.CloneHost(tx, s.Org, a)
+		return err
+	})
 	if got := password(s.World, clone.ID); got == "" || got == first {
 		t.Errorf("the clone has the secret %q", got)
 	}
@@ -95,7 +101,8 @@ func TestNewParameterIsGeneratedForEachHostAndReachesOtherReaders(t *testing.T) 
 				if deferred {
 					orchestrate.DeferChanges(tx)
 				}
-				return rulestest.Err(orchestrate.WriteApplication(tx, s.Org, id, []byte(databaseApp), orchestrate.Trigger{Handlers: true}))
+				return rulestest.Err(orchestrate.WriteApplication(tx, s.Org, id,
+					[]byte(databaseApp), orchestrate.Trigger{Handlers: true}))
 			}))
 			s.Settle()
 			for _, host := range s.Names {
@@ -103,7 +110,8 @@ func TestNewParameterIsGeneratedForEachHostAndReachesOtherReaders(t *testing.T) 
 				s.ExpectFiles(host, "shop", own, "shop "+own)
 				s.ExpectSync(host, model.InSync)
 			}
-			s.Refused(model.Conflict, "a machine can choose", s.checked(s.PutSetting(s.Owner(model.LevelEnvironment, s.Env), "password", `"shared"`)))
+			s.Refused(model.Conflict, "a machine can choose",
+				s.checked(s.PutSetting(s.Owner(model.LevelEnvironment, s.Env), "password", `"shared"`)))
 		})
 	}
 }
@@ -119,6 +127,8 @@ func TestGenerateIsRefusedWhereItCannotWork(t *testing.T) {
 	} {
 		app, err := model.Decode[model.Application]([]byte(`{"name": "a", ` + doc + `}`))
 		w.Must(err)
-		w.Refused(model.Invalid, says, func(tx *state.Tx) error { return rulestest.Err(orchestrate.CreateApplication(tx, w.Org, app)) })
+		w.Refused(model.Invalid, says, func(tx *state.Tx) error {
+			return rulestest.Err(orchestrate.CreateApplication(tx, w.Org, app))
+		})
 	}
 }

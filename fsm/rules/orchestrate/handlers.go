@@ -16,22 +16,29 @@ type Trigger struct {
 	Purge    bool // an uninstall also removes what was there before the application
 }
 
-// withHandlers runs write, which changes keys of an owner. For each application on a host it queues one change with the files whose
-// rendering changes and the handlers for keys whose effective value changed there. Without t.Handlers it queues nothing, and these files
-// are not applied (contract section 4.2).
+// withHandlers runs write, which changes keys of an owner. For each application on a host it queues one change with the
+// files whose rendering changes and the handlers for keys whose effective value changed there. Without t.Handlers it
+// queues nothing, and these files are not applied (contract section 4.2).
 func withHandlers(tx *state.Tx, o model.Owner, keys []string, t Trigger, write func() error) error {
 	if len(keys) == 0 {
 		return write()
 	}
-	err := withChanges(tx, model.DeferredPlan{OrgID: o.OrgID, Kind: model.DeferredSettings, Owner: o, Keys: keys, Force: t.Force, Unsent: !t.Handlers}, write)
+	err := withChanges(tx, model.DeferredPlan{
+		OrgID:  o.OrgID,
+		Kind:   model.DeferredSettings,
+		Owner:  o,
+		Keys:   keys,
+		Force:  t.Force,
+		Unsent: !t.Handlers,
+	}, write)
 	if err != nil || o.Level != model.LevelRole {
 		return err
 	}
 	return followRoleSettings(tx, o.ID, t)
 }
 
-// hostVariableChanged follows a write that changed what templates read as _host at or below an owner, such as a name. Nothing is sent: the
-// files that differ are not applied.
+// hostVariableChanged follows a write that changed what templates read as _host at or below an owner, such as a name.
+// Nothing is sent: the files that differ are not applied.
 func hostVariableChanged(tx *state.Tx, o model.Owner) error {
 	return withHandlers(tx, o, []string{plan.HostVariable}, Trigger{}, func() error { return nil })
 }
@@ -42,8 +49,8 @@ const (
 	maxDirectBytes = 96 << 10 // bytes of changes and contents
 )
 
-// DeferChanges makes the edits of a transaction leave deferred plans, however few hosts they concern. Use it to repeat a write that did not
-// fit a commit together with its rollout.
+// DeferChanges makes the edits of a transaction leave deferred plans, however few hosts they concern. Use it to repeat
+// a write that did not fit a commit together with its rollout.
 func DeferChanges(tx *state.Tx) { *deferring(tx) = true }
 
 func deferring(tx *state.Tx) *bool {
@@ -63,15 +70,18 @@ func withChanges(tx *state.Tx, p model.DeferredPlan, write func() error) error {
 	return planChanges(tx, before, p)
 }
 
-// planChanges queues the changes that follow from the writes since before, or creates the deferred plan p. planned has the ids of contexts
-// that need none.
+// planChanges queues the changes that follow from the writes since before, or creates the deferred plan p. planned has
+// the ids of contexts that need none.
 func planChanges(tx *state.Tx, before state.Reader, p model.DeferredPlan, planned ...string) error {
 	scope := plan.NewScope(before, tx, &p)
 	p.Readers = scope.Readers()
-	if n := scope.Size(); n > maxDirect || len(p.Unused) > 0 || (n > len(planned) && *deferring(tx) && runningRolePlan(tx).plan == nil) {
+	if n := scope.Size(); n > maxDirect || len(p.Unused) > 0 ||
+		(n > len(planned) && *deferring(tx) && runningRolePlan(tx).plan == nil) {
 		return deferPlan(tx, p)
 	}
-	contexts := slices.DeleteFunc(scope.Contexts(), func(ctx *model.ContextRow) bool { return slices.Contains(planned, ctx.ID) })
+	contexts := slices.DeleteFunc(scope.Contexts(), func(ctx *model.ContextRow) bool {
+		return slices.Contains(planned, ctx.ID)
+	})
 	return withGenerated(tx, contexts, func() error { return queueDirectly(tx, scope, contexts) })
 }
 

@@ -10,9 +10,11 @@ import (
 	"github.com/muster-hq/muster/fsm/state"
 )
 
-// CreateHostgroup creates a host group with its settings. Handlers run on its hosts where a value changes. may reports whether
-// the caller may add a host; nil allows all. Errors: NotFound (the organization), Invalid, Conflict.
-func CreateHostgroup(tx *state.Tx, orgID string, doc model.Hostgroup, may func(*model.HostRow) bool) (*model.HostgroupRow, error) {
+// CreateHostgroup creates a host group with its settings. Handlers run on its hosts where a value changes. may reports
+// whether the caller may add a host; nil allows all. Errors: NotFound (the organization), Invalid, Conflict.
+func CreateHostgroup(
+	tx *state.Tx, orgID string, doc model.Hostgroup, may func(*model.HostRow) bool,
+) (*model.HostgroupRow, error) {
 	if _, err := lookup.OrganizationByID(tx, orgID); err != nil {
 		return nil, err
 	}
@@ -29,12 +31,15 @@ func CreateHostgroup(tx *state.Tx, orgID string, doc model.Hostgroup, may func(*
 }
 
 // groupedHosts returns the hosts of a document in the order of their positions. Error: Invalid.
-func groupedHosts(r state.Reader, orgID string, docs []model.GroupedHost, may func(*model.HostRow) bool) ([]string, error) {
+func groupedHosts(
+	r state.Reader, orgID string, docs []model.GroupedHost, may func(*model.HostRow) bool,
+) ([]string, error) {
 	docs = slices.Clone(docs)
 	slices.SortStableFunc(docs, func(a, b model.GroupedHost) int { return cmp.Compare(a.Position, b.Position) })
 	var out []string
 	for _, d := range docs {
-		unknown := model.Errorf(model.Invalid, "hosts names %q in environment %q, which does not exist: correct the name", d.Host, d.Environment)
+		unknown := model.Errorf(model.Invalid, "hosts names %q in environment %q, which does not exist: correct the name",
+			d.Host, d.Environment)
 		env, err := lookup.ByName[model.EnvironmentRow](r, orgID, d.Environment)
 		if err != nil {
 			return nil, unknown
@@ -51,9 +56,11 @@ func groupedHosts(r state.Reader, orgID string, docs []model.GroupedHost, may fu
 	return out, nil
 }
 
-// UpdateHostgroup changes name, description and hosts of a group; settings have their own collection. Hosts that are hidden from the caller
-// stay in the group. Handlers run where a value changes. Errors: NotFound, Invalid, Conflict.
-func UpdateHostgroup(tx *state.Tx, orgID, id string, patch []byte, may func(*model.HostRow) bool) (*model.HostgroupRow, error) {
+// UpdateHostgroup changes name, description and hosts of a group; settings have their own collection. Hosts that are
+// hidden from the caller stay in the group. Handlers run where a value changes. Errors: NotFound, Invalid, Conflict.
+func UpdateHostgroup(
+	tx *state.Tx, orgID, id string, patch []byte, may func(*model.HostRow) bool,
+) (*model.HostgroupRow, error) {
 	if _, err := lookup.ByID[model.HostgroupRow](tx, orgID, id); err != nil {
 		return nil, err
 	}
@@ -83,10 +90,13 @@ func UpdateHostgroup(tx *state.Tx, orgID, id string, patch []byte, may func(*mod
 	g.Description = doc.Description
 	g.Hosts = hosts
 	g.Version++
-	return g, withLinkHandlers(tx, lookup.OwnerOf(g), settingKeys(tx, id), func() error { return state.Put(tx, g) }, lookup.Path(tx, g))
+	return g, withLinkHandlers(tx, lookup.OwnerOf(g), settingKeys(tx, id), func() error {
+		return state.Put(tx, g)
+	}, lookup.Path(tx, g))
 }
 
-// DeleteHostgroup deletes a host group with its settings, but not its hosts. Errors: NotFound, Conflict (an orchestration names it).
+// DeleteHostgroup deletes a host group with its settings, but not its hosts. Errors: NotFound, Conflict (an
+// orchestration names it).
 func DeleteHostgroup(tx *state.Tx, orgID, id string) error {
 	g, err := lookup.ByID[model.HostgroupRow](tx, orgID, id)
 	if err != nil {

@@ -11,7 +11,8 @@ import (
 	"github.com/muster-hq/muster/fsm/state"
 )
 
-// Settings of a host group apply between host and environment, the first group by name wins, and handlers run when a host joins or leaves.
+// Settings of a host group apply between host and environment, the first group by name wins, and handlers run when a
+// host joins or leaves.
 func TestHostgroupSettings(t *testing.T) {
 	t.Parallel()
 	w := rulestest.New(t)
@@ -23,7 +24,11 @@ func TestHostgroupSettings(t *testing.T) {
 	group := func(name, port string, hosts ...model.GroupedHost) (g *model.HostgroupRow) {
 		t.Helper()
 		w.Do(func(tx *state.Tx) (err error) {
-			g, err = orchestrate.CreateHostgroup(tx, w.Org, model.Hostgroup{Name: name, Hosts: hosts, Settings: []model.Setting{{Key: "port", Value: rulestest.Value(port)}}}, nil)
+			g, err = orchestrate.CreateHostgroup(tx, w.Org, model.Hostgroup{
+				Name:     name,
+				Hosts:    hosts,
+				Settings: []model.Setting{{Key: "port", Value: rulestest.Value(port)}},
+			}, nil)
 			return err
 		})
 		return g
@@ -46,7 +51,8 @@ func TestHostgroupSettings(t *testing.T) {
 	a := group("a", "4")
 	holds("a group without the host", "2", false)
 	w.Do(func(tx *state.Tx) error {
-		_, err := orchestrate.UpdateHostgroup(tx, w.Org, a.ID, []byte(`{"hosts":[{"environment":"Default","host":"h1"}]}`), nil)
+		_, err := orchestrate.UpdateHostgroup(tx, w.Org, a.ID,
+			[]byte(`{"hosts":[{"environment":"Default","host":"h1"}]}`), nil)
 		return err
 	})
 	holds("entering a group that comes before", "4", true)
@@ -97,13 +103,22 @@ func TestOtherOrganizationsPlatformsAreNotFound(t *testing.T) {
 			_, err := orchestrate.UpdatePlatform(tx, o, platID, []byte(`{}`))
 			return err
 		},
-		"platform delete":     func(tx *state.Tx) error { return orchestrate.DeletePlatform(tx, o, platID) },
-		"platform clone":      func(tx *state.Tx) error { _, err := orchestrate.ClonePlatform(tx, o, platID, "x"); return err },
+		"platform delete": func(tx *state.Tx) error { return orchestrate.DeletePlatform(tx, o, platID) },
+		"platform clone": func(tx *state.Tx) error {
+			_, err := orchestrate.ClonePlatform(tx, o, platID, "x")
+			return err
+		},
 		"lock":                func(tx *state.Tx) error { return orchestrate.LockDistribution(tx, o, distID, true) },
 		"distribution delete": func(tx *state.Tx) error { return orchestrate.DeleteDistribution(tx, o, distID) },
-		"distribution clone":  func(tx *state.Tx) error { _, err := orchestrate.CloneDistribution(tx, o, distID, "x"); return err },
-		"file":                func(tx *state.Tx) error { _, err := orchestrate.FileContent(tx, o, platID, "plain"); return err },
-		"file put":            func(tx *state.Tx) error { return orchestrate.PutFileContent(tx, o, distID, "ks", []byte("x")) },
+		"distribution clone": func(tx *state.Tx) error {
+			_, err := orchestrate.CloneDistribution(tx, o, distID, "x")
+			return err
+		},
+		"file": func(tx *state.Tx) error {
+			_, err := orchestrate.FileContent(tx, o, platID, "plain")
+			return err
+		},
+		"file put": func(tx *state.Tx) error { return orchestrate.PutFileContent(tx, o, distID, "ks", []byte("x")) },
 		"set": func(tx *state.Tx) error {
 			_, err := orchestrate.SetPlatform(tx, o, h, model.PlatformContext{Platform: "cloud"})
 			return err

@@ -30,7 +30,8 @@ const (
 // ErrHostList is in the errors about the selector of a setting. They may name any environment, role or application.
 var ErrHostList = errors.New("the list of hosts cannot be made")
 
-// listHosts returns the value of a setting with hosts. Give it an untracked reader: the duty corrects what a concurrent write changes.
+// listHosts returns the value of a setting with hosts. Give it an untracked reader: the duty corrects what a concurrent
+// write changes.
 func listHosts(r state.Reader, orgID, key, text string) (json.RawMessage, error) {
 	var hosts []model.ListedHost
 	l, err := fleet.NewHostList(r, orgID, text)
@@ -38,18 +39,23 @@ func listHosts(r state.Reader, orgID, key, text string) (json.RawMessage, error)
 		hosts, err = l.Hosts()
 	}
 	if err != nil {
-		return nil, &model.Error{Code: model.Invalid, Messages: []string{fmt.Sprintf("setting %q: hosts: %v", key, err)}, Err: ErrHostList}
+		return nil, &model.Error{
+			Code:     model.Invalid,
+			Messages: []string{fmt.Sprintf("setting %q: hosts: %v", key, err)},
+			Err:      ErrHostList,
+		}
 	}
 	return model.ToJSON(hosts), nil
 }
 
-// fillHostList sets the value of a setting with hosts. In a site or an import, the selector may name what is created later, so the value
-// waits for the end. Errors: Invalid, Conflict (there are too many).
+// fillHostList sets the value of a setting with hosts. In a site or an import, the selector may name what is created
+// later, so the value waits for the end. Errors: Invalid, Conflict (there are too many).
 func (p *settingWriter) fillHostList(tx *state.Tx, doc *model.Setting, old *model.SettingRow) (err error) {
 	orgID := p.owner.OrgID
 	wasList := old != nil && old.Hosts != ""
 	if !wasList && len(state.Keys[model.SettingRow](tx, model.HostListsOf(orgID))) >= maxHostLists {
-		return model.Errorf(model.Conflict, "this organization has %d lists of hosts, which is the maximum: share one at a role or an environment", maxHostLists)
+		return model.Errorf(model.Conflict,
+			"this organization has %d lists of hosts, which is the maximum: share one at a role or an environment", maxHostLists)
 	}
 	switch {
 	case !collectedBy(tx).active && !isImporting(tx.Untracked(), orgID):
@@ -71,7 +77,9 @@ func storeHostList(tx *state.Tx, old *model.SettingRow, value json.RawMessage) e
 	}
 	row.Value = value
 	row.Version = old.Version + 1
-	return withHandlers(tx, row.Owner, []string{row.Name}, Trigger{Handlers: true}, func() error { return state.Put(tx, &row) })
+	return withHandlers(tx, row.Owner, []string{row.Name}, Trigger{Handlers: true}, func() error {
+		return state.Put(tx, &row)
+	})
 }
 
 // hostLists returns the settings with hosts of an organization, without those that are being deleted.
@@ -84,7 +92,8 @@ func hostLists(r state.Reader, orgID string) (all []*model.SettingRow) {
 	return all
 }
 
-// resolveHostLists computes the lists at the end of a site's writes: those that it wrote, and those whose hosts it changed.
+// resolveHostLists computes the lists at the end of a site's writes: those that it wrote, and those whose hosts it
+// changed.
 func resolveHostLists(tx *state.Tx, orgID string) error {
 	if err := checkHostLists(tx, orgID); err != nil {
 		return err
@@ -110,10 +119,11 @@ func resolveHostLists(tx *state.Tx, orgID string) error {
 	return nil
 }
 
-// CheckHostLists refuses a transaction that breaks the selector of a list from outside, or lets machines choose whether they match it. Call
-// it after the last write. Error: Conflict.
+// CheckHostLists refuses a transaction that breaks the selector of a list from outside, or lets machines choose whether
+// they match it. Call it after the last write. Error: Conflict.
 func CheckHostLists(tx *state.Tx, orgID string) error {
-	if collectedBy(tx).active || len(state.Changed[model.RoleRow](tx))+len(state.Changed[model.EnvironmentRow](tx))+len(state.Changed[model.ApplicationRow](tx)) == 0 {
+	if collectedBy(tx).active || len(state.Changed[model.RoleRow](tx))+len(state.Changed[model.EnvironmentRow](tx))+
+		len(state.Changed[model.ApplicationRow](tx)) == 0 {
 		return nil
 	}
 	return checkHostLists(tx, orgID)
@@ -129,7 +139,8 @@ func checkHostLists(tx *state.Tx, orgID string) error {
 			continue
 		}
 		if _, earlier := fleet.NewHostList(tx.Before(), orgID, row.Hosts); earlier == nil {
-			text := fmt.Sprintf("the list of hosts %s/settings/%s would no longer work, so change it first: %v", lookup.OwnerPath(tx.Untracked(), row.Owner), row.Name, err)
+			text := fmt.Sprintf("the list of hosts %s/settings/%s would no longer work, so change it first: %v",
+				lookup.OwnerPath(tx.Untracked(), row.Owner), row.Name, err)
 			return &model.Error{Code: model.Conflict, Messages: []string{text}, Err: ErrHostList}
 		}
 	}
@@ -141,7 +152,8 @@ func HasHostLists(r state.Reader) bool {
 	return len(state.Keys[model.SettingRow](r, model.AllHostLists)) > 0
 }
 
-// HostLister is the duty that keeps lists of hosts up to date. A new leader only begins the waiting again. It is not safe for concurrent use.
+// HostLister is the duty that keeps lists of hosts up to date. A new leader only begins the waiting again. It is not
+// safe for concurrent use.
 type HostLister struct {
 	store Store
 	orgs  sync.Map           // *listerState by the id of the organization
@@ -217,7 +229,9 @@ func (l *HostLister) Step(ctx context.Context) (err error) {
 		if s.(*listerState).isSettled(view) {
 			continue
 		}
-		if failure := l.slow.Do(id, func() error { return l.check(ctx, view, id, s.(*listerState)) }); !errors.Is(failure, limits.ErrPending) {
+		if failure := l.slow.Do(id, func() error {
+			return l.check(ctx, view, id, s.(*listerState))
+		}); !errors.Is(failure, limits.ErrPending) {
 			err = errors.Join(err, failure)
 		}
 	}
@@ -262,7 +276,10 @@ func (l *HostLister) check(ctx context.Context, view *state.View, orgID string, 
 	if len(differs) == 0 {
 		s.settled.Store(&settledLists{view.Position(), ws.Take()})
 	}
-	maps.DeleteFunc(differs, func(id string, _ listChange) bool { _, ok := due[id]; return ok })
+	maps.DeleteFunc(differs, func(id string, _ listChange) bool {
+		_, ok := due[id]
+		return ok
+	})
 	s.differs = differs
 	elapsed := time.Since(start)
 	if l.slow != nil { // an organization gets a small share of the leader's time
@@ -279,7 +296,8 @@ func (l *HostLister) check(ctx context.Context, view *state.View, orgID string, 
 	return nil
 }
 
-// update stores a list as an ordinary write with a rollout. If that is refused, the list keeps its value and gets a problem.
+// update stores a list as an ordinary write with a rollout. If that is refused, the list keeps its value and gets a
+// problem.
 func (l *HostLister) update(ctx context.Context, key string) error {
 	write := func(deferred bool) error {
 		return l.store.Update(ctx, func(tx *state.Tx) error {
@@ -308,7 +326,8 @@ func (l *HostLister) update(ctx context.Context, key string) error {
 		err = write(true)
 	}
 	switch code := model.CodeOf(err); {
-	case err == nil, code == model.Unavailable, code == model.NotFound: // an earlier write is being planned, or the owner is gone
+	case err == nil, code == model.Unavailable, code == model.NotFound:
+		// An earlier write is being planned, or the owner is gone.
 		return nil
 	case code != model.Invalid && code != model.Conflict && code != model.TooLarge:
 		return err
@@ -326,6 +345,7 @@ func reportHostList(tx *state.Tx, key, problem string) error {
 		return nil
 	}
 	row.Problem = problem
-	line := fmt.Sprintf("the list of hosts %s/settings/%s is out of date: %s", lookup.OwnerPath(tx, row.Owner), row.Name, problem)
+	line := fmt.Sprintf("the list of hosts %s/settings/%s is out of date: %s",
+		lookup.OwnerPath(tx, row.Owner), row.Name, problem)
 	return cmp.Or(state.Put(tx, row), notify.Log(tx, model.OtherLogOf(row.Owner.OrgID), "", "", line))
 }

@@ -32,7 +32,8 @@ func newListSite(t *testing.T, fields string) listSite {
 
 func (s listSite) list(selector string) rulestest.Write {
 	return func(tx *state.Tx) error {
-		return orchestrate.BulkSettings(tx, s.Owner(model.LevelEnvironment, s.Env), []model.Setting{{Key: "backends", Hosts: selector}}, true, orchestrate.Trigger{Handlers: true})
+		return orchestrate.BulkSettings(tx, s.Owner(model.LevelEnvironment, s.Env),
+			[]model.Setting{{Key: "backends", Hosts: selector}}, true, orchestrate.Trigger{Handlers: true})
 	}
 }
 
@@ -47,7 +48,8 @@ func (s listSite) enroll(name, address string) {
 	s.IDs[name] = s.Enroll(name, name)
 	s.Do(s.label(name, `"role": "web"`))
 	s.Do(func(tx *state.Tx) error {
-		return inventory.Put(tx, s.HostRow(s.IDs[name]), model.DocumentFacts, model.ToJSON(map[string]string{"address": address}))
+		return inventory.Put(tx, s.HostRow(s.IDs[name]), model.DocumentFacts,
+			model.ToJSON(map[string]string{"address": address}))
 	})
 }
 
@@ -109,7 +111,8 @@ func TestEmptyListOfHostsReleasesNothing(t *testing.T) {
 			lb := s.IDs["h00"]
 			expect := func(when string, releases, fails bool) {
 				t.Helper()
-				if steps := s.Steps(lb); strings.Contains(steps, "release") != releases || strings.Contains(steps, "FAIL") != fails {
+				if steps := s.Steps(lb); strings.Contains(steps, "release") != releases ||
+					strings.Contains(steps, "FAIL") != fails {
 					t.Fatalf("%s, the host gets: %s", when, steps)
 				}
 			}
@@ -140,10 +143,15 @@ func TestListSelectsOnlyByWhatMachinesCannotChoose(t *testing.T) {
 	s := newListSite(t, `"description": "x"`)
 	s.Do(s.create("named", "name:db*", "lb"))
 	s.Do(func(tx *state.Tx) error {
-		return rulestest.Err(orchestrate.CreateRole(tx, s.Org, model.Role{Name: "rule", Query: "fact.os:debian", Labels: model.Labels{"family": "deb"}}))
+		return rulestest.Err(orchestrate.CreateRole(tx, s.Org, model.Role{
+			Name:   "rule",
+			Query:  "fact.os:debian",
+			Labels: model.Labels{"family": "deb"},
+		}))
 	})
 	for _, selector := range []string{
-		"state:ready", "agent:online", "drift:1", "reason:x", "web*", "web", "fact.os:debian", "address:192.0.2.1", "role:named", "role:rule", "label.family:deb",
+		"state:ready", "agent:online", "drift:1", "reason:x", "web*", "web", "fact.os:debian", "address:192.0.2.1",
+		"role:named", "role:rule", "label.family:deb",
 		"app:lb", "-app:l*", "env:Default (app:shop or name:x)",
 	} {
 		s.Refused(model.Invalid, "a list of hosts cannot select by", s.list(selector))
@@ -164,7 +172,8 @@ func TestListSelectsOnlyByWhatMachinesCannotChoose(t *testing.T) {
 	s.Do(s.list("role:web"))
 	s.Do(s.update("web", `{"q": "name:h*"}`)) // without the check
 	s.pass(7)
-	s.ExpectJSON(s.setting(), `"name":"web1"`, `"problem":"setting \"backends\": hosts: a list of hosts cannot select by name`)
+	s.ExpectJSON(s.setting(), `"name":"web1"`,
+		`"problem":"setting \"backends\": hosts: a list of hosts cannot select by name`)
 }
 
 func TestListHasNoHostsOfAnotherOrganization(t *testing.T) {
@@ -210,7 +219,12 @@ func TestListReachesBalancersInWavesAndCorrectsItsStoppedRollout(t *testing.T) {
 func TestMachineJoinsNoRoleOrListByTheNameOfAHost(t *testing.T) {
 	s := newListSite(t, `"packages": [{"name": "lb"}]`)
 	s.Do(s.list("role:web or app:lb"))
-	for name, labels := range map[string]model.Labels{"plain": nil, "web": {"role": "web"}, "other": {"role": "other"}, "all": nil} {
+	for name, labels := range map[string]model.Labels{
+		"plain": nil,
+		"web":   {"role": "web"},
+		"other": {"role": "other"},
+		"all":   nil,
+	} {
 		s.Token(name, 0, time.Time{})
 		s.Do(func(tx *state.Tx) error {
 			if _, err := orchestrate.SetTokenDefaults(tx, s.Org, name, labels, nil); err != nil {
@@ -219,7 +233,12 @@ func TestMachineJoinsNoRoleOrListByTheNameOfAHost(t *testing.T) {
 			return orchestrate.SetTokenHosts(tx, s.Org, name, "", name == "all")
 		})
 	}
-	for name, labels := range map[string]string{"web1": `"role": "web"`, "web2": `"role": "web"`, "later": `"vault": "yes"`, "bare": ""} {
+	for name, labels := range map[string]string{
+		"web1":  `"role": "web"`,
+		"web2":  `"role": "web"`,
+		"later": `"vault": "yes"`,
+		"bare":  "",
+	} {
 		s.IDs[name] = describeHost(s.World, name)
 		s.Do(s.label(name, labels))
 	}
@@ -230,7 +249,13 @@ func TestMachineJoinsNoRoleOrListByTheNameOfAHost(t *testing.T) {
 	s.Refused(model.Forbidden, "labels of its own", enrollAs("other", "web1"))
 	s.Refused(model.Forbidden, "labels of its own", enrollAs("web", "later"))
 	s.Refused(model.Forbidden, "a list of hosts", enrollAs("plain", "listed"))
-	for name, token := range map[string]string{"web1": "web", "web2": "all", "bare": "web", "listed": "all", "unlisted": "plain"} {
+	for name, token := range map[string]string{
+		"web1":     "web",
+		"web2":     "all",
+		"bare":     "web",
+		"listed":   "all",
+		"unlisted": "plain",
+	} {
 		s.Do(enrollAs(token, name))
 	}
 }

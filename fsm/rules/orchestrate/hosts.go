@@ -12,19 +12,27 @@ import (
 	"github.com/muster-hq/muster/fsm/state"
 )
 
-// CreateHost creates a host in state DEFINED, with its settings and contexts. Errors: NotFound, Invalid, Conflict (the name is taken).
+// CreateHost creates a host in state DEFINED, with its settings and contexts. Errors: NotFound, Invalid, Conflict (the
+// name is taken).
 func CreateHost(tx *state.Tx, orgID, envID string, doc model.Host) (*model.HostRow, error) {
 	if _, err := lookup.EnvironmentByID(tx, orgID, envID); err != nil {
 		return nil, err
 	}
-	h := &model.HostRow{Object: model.NewObject(orgID, envID, doc.Name), Description: doc.Description, Labels: doc.Labels, DriftRule: doc.DriftRule}
+	h := &model.HostRow{
+		Object:      model.NewObject(orgID, envID, doc.Name),
+		Description: doc.Description,
+		Labels:      doc.Labels,
+		DriftRule:   doc.DriftRule,
+	}
 	if err := cmp.Or(h.Labels.Validate(), h.CheckDrift()); err != nil {
 		return nil, err
 	}
 	if err := checkNameFree(tx, h); err != nil {
 		return nil, err
 	}
-	return h, withLinkHandlers(tx, lookup.OwnerOf(h), nil, func() error { return fillHost(tx, h, doc) }, lookup.Path(tx, h))
+	return h, withLinkHandlers(tx, lookup.OwnerOf(h), nil, func() error {
+		return fillHost(tx, h, doc)
+	}, lookup.Path(tx, h))
 }
 
 // fillHost stores a new host with its settings and contexts.
@@ -44,7 +52,8 @@ func fillHost(tx *state.Tx, h *model.HostRow, doc model.Host) error {
 		}
 	}
 	if isSet(doc.Distribution) {
-		if _, err := SetDistribution(tx, h.OrgID, h.ID, model.DistributionContext{Distribution: *doc.Distribution}); err != nil {
+		if _, err := SetDistribution(tx, h.OrgID, h.ID,
+			model.DistributionContext{Distribution: *doc.Distribution}); err != nil {
 			return err
 		}
 	}
@@ -58,8 +67,8 @@ func fillHost(tx *state.Tx, h *model.HostRow, doc model.Host) error {
 
 func isSet(name *string) bool { return name != nil && *name != "" }
 
-// UpdateHost changes name, description and labels, and moves the host if the environment changes (contract section 3.3). Errors: NotFound, Invalid,
-// Conflict (the name is taken there).
+// UpdateHost changes name, description and labels, and moves the host if the environment changes (contract section
+// 3.3). Errors: NotFound, Invalid, Conflict (the name is taken there).
 func UpdateHost(tx *state.Tx, orgID, hostID string, patch []byte) (*model.HostRow, error) {
 	if _, err := lookup.ByID[model.HostRow](tx, orgID, hostID); err != nil {
 		return nil, err
@@ -95,7 +104,8 @@ func UpdateHost(tx *state.Tx, orgID, hostID string, patch []byte) (*model.HostRo
 	old := lookup.OwnerPath(tx, lookup.OwnerOf(h))
 	if isSet(move.Environment) && *move.Environment != env.Name {
 		if env, err = lookup.ByName[model.EnvironmentRow](tx, orgID, *move.Environment); err != nil {
-			return nil, model.Errorf(model.Invalid, "environment %q does not exist: the host cannot move there", *move.Environment)
+			return nil, model.Errorf(model.Invalid, "environment %q does not exist: the host cannot move there",
+				*move.Environment)
 		}
 	}
 	moved := env.ID != h.EnvID()
@@ -114,7 +124,9 @@ func UpdateHost(tx *state.Tx, orgID, hostID string, patch []byte) (*model.HostRo
 		if err = checkNameFree(tx, h); err == nil {
 			is := lookup.Path(tx, h)
 			err = withRoles(tx, h.ID, func() error {
-				return withLinkHandlers(tx, lookup.OwnerOf(h), keys, func() error { return moveHost(tx, h, moved, old, is) }, old, is)
+				return withLinkHandlers(tx, lookup.OwnerOf(h), keys, func() error {
+					return moveHost(tx, h, moved, old, is)
+				}, old, is)
 			})
 		}
 	} else if relabeled {
@@ -178,10 +190,15 @@ func freeHostName(r state.Reader, envID, base string) string {
 	}
 }
 
-// copyHost copies a host with its settings and contexts, but without instance, changes and compliance errors (contract section 4.1).
+// copyHost copies a host with its settings and contexts, but without instance, changes and compliance errors (contract
+// section 4.1).
 func copyHost(tx *state.Tx, from *model.HostRow, envID, name string) (*model.HostRow, error) {
 	to, err := CreateHost(tx, from.OrgID, envID, model.Host{
-		Name: name, Description: from.Description, Labels: from.Labels, DriftRule: from.DriftRule, Settings: copiedSettings(tx, from),
+		Name:        name,
+		Description: from.Description,
+		Labels:      from.Labels,
+		DriftRule:   from.DriftRule,
+		Settings:    copiedSettings(tx, from),
 	})
 	if err != nil {
 		return nil, err
@@ -202,16 +219,22 @@ func copyHost(tx *state.Tx, from *model.HostRow, envID, name string) (*model.Hos
 	return to, nil
 }
 
-// AdoptHost returns the host for a machine that enrolls: the DEFINED one of that name, whose applications are then installed, or a
-// new one. It gets a running instance with the given properties (contract section 3.3). Errors: NotFound (the environment),
-// Invalid (the name), Conflict (a host of that name has a machine already).
+// AdoptHost returns the host for a machine that enrolls: the DEFINED one of that name, whose applications are then
+// installed, or a new one. It gets a running instance with the given properties (contract section 3.3). Errors:
+// NotFound (the environment), Invalid (the name), Conflict (a host of that name has a machine already).
 func AdoptHost(tx *state.Tx, orgID, envID, name string, props ...model.Property) (*model.HostRow, error) {
 	return adoptHost(tx, orgID, envID, name, nil, props, nil)
 }
 
 // adoptHost is AdoptHost. It calls report, unless that is nil, before it plans the installation.
 // The host gets the labels that it lacks first, since they decide its roles.
-func adoptHost(tx *state.Tx, orgID, envID, name string, labels model.Labels, props []model.Property, report func(*state.Tx, *model.HostRow) error) (*model.HostRow, error) {
+func adoptHost(
+	tx *state.Tx,
+	orgID, envID, name string,
+	labels model.Labels,
+	props []model.Property,
+	report func(*state.Tx, *model.HostRow) error,
+) (*model.HostRow, error) {
 	h, ok := state.Find[model.HostRow](tx, model.ObjectNamed(envID, name))
 	if !ok {
 		var err error
@@ -225,7 +248,8 @@ func adoptHost(tx *state.Tx, orgID, envID, name string, labels model.Labels, pro
 	}
 	if _, ok := state.Get[model.InstanceRow](tx, h.ID); ok {
 		return nil, model.Errorf(model.Conflict, "a host named %q has a machine already: choose another name with --name. "+
-			"If it is that machine, reinstalled, enroll it with the line from: muster machine reenroll %s -O %q -E %q", name, name, lookup.OrganizationName(tx, orgID), env.Name)
+			"If it is that machine, reinstalled, enroll it with the line from: muster machine reenroll %s -O %q -E %q",
+			name, name, lookup.OrganizationName(tx, orgID), env.Name)
 	}
 	if report != nil {
 		if err := report(tx, h); err != nil {

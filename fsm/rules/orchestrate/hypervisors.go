@@ -17,9 +17,10 @@ import (
 // Manages reports whether the caller is an administrator of a host, or with empty ids of the organization.
 type Manages func(envID, hostID string) bool
 
-// GrantHypervisors judges a transaction's writes to platforms that are reached through an agent. Their templates are root on the
-// host, so only its administrators may change anything of them, and their writes set PlatformRow.Hypervisor. Drivers go by that
-// alone: a way to write that lacks this check, such as an import, gains nothing. Errors: Forbidden, Invalid, Conflict.
+// GrantHypervisors judges a transaction's writes to platforms that are reached through an agent. Their templates are
+// root on the host, so only its administrators may change anything of them, and their writes set
+// PlatformRow.Hypervisor. Drivers go by that alone: a way to write that lacks this check, such as an import, gains
+// nothing. Errors: Forbidden, Invalid, Conflict.
 func GrantHypervisors(tx *state.Tx, manages Manages) error {
 	repointed := map[string]bool{} // by the id of each platform that was written
 	for _, e := range state.Changed[model.PlatformRow](tx) {
@@ -45,7 +46,8 @@ func GrantHypervisors(tx *state.Tx, manages Manages) error {
 
 // IsMovedLink reports whether a link has only followed the renaming of its target.
 func IsMovedLink(e state.RowChange[model.SettingRow]) bool {
-	return e.Old != nil && e.New != nil && e.Old.Link != e.New.Link && path.Base(e.Old.Link) == path.Base(e.New.Link) && string(e.Old.Value) == string(e.New.Value)
+	return e.Old != nil && e.New != nil && e.Old.Link != e.New.Link && path.Base(e.Old.Link) == path.Base(e.New.Link) &&
+		string(e.Old.Value) == string(e.New.Value)
 }
 
 func grantHypervisor(tx *state.Tx, platformID string, repointed bool, manages Manages) (err error) {
@@ -69,8 +71,9 @@ func grantHypervisor(tx *state.Tx, platformID string, repointed bool, manages Ma
 	}
 	if old != nil && (host == nil || host.ID != old.ID) &&
 		(HasMachines(tx, p) || len(state.Keys[model.MachineWork](tx, model.MachineWorkOfPlatform(p.ID))) > 0) {
-		return model.Errorf(model.Conflict, "platform %q has machines on the host %q, which it could not destroy elsewhere: create another platform, "+
-			"or delete or forget their instances first", p.Name, old.Name)
+		return model.Errorf(model.Conflict,
+			"platform %q has machines on the host %q, which it could not destroy elsewhere: create another platform, "+
+				"or delete or forget their instances first", p.Name, old.Name)
 	}
 	grant := GrantOf(tx, host)
 	if grant == p.Hypervisor || (grant != nil && p.Hypervisor != nil && *grant == *p.Hypervisor) {
@@ -92,14 +95,17 @@ func GrantOf(r state.Reader, host *model.HostRow) *model.HypervisorGrant {
 	return grant
 }
 
-// HypervisorHost returns the host that the setting agent.host of a platform names. Errors: Forbidden (the caller does not manage
-// it, or may not know whether it exists), Invalid.
-func HypervisorHost(r state.Reader, orgID, platform string, setting model.Setting, manages Manages) (*model.HostRow, error) {
+// HypervisorHost returns the host that the setting agent.host of a platform names. Errors: Forbidden (the caller does
+// not manage it, or may not know whether it exists), Invalid.
+func HypervisorHost(
+	r state.Reader, orgID, platform string, setting model.Setting, manages Manages,
+) (*model.HostRow, error) {
 	var text string
 	_ = json.Unmarshal(setting.Value, &text) // another type names no host
 	envName, name, ok := strings.Cut(text, "/")
 	if !ok || setting.Link != "" || setting.Property != "" {
-		return nil, model.Errorf(model.Invalid, "%s: give the host as ENVIRONMENT/HOST, such as Prod/hv1, and not by a link", model.AgentHostKey)
+		return nil, model.Errorf(model.Invalid, "%s: give the host as ENVIRONMENT/HOST, such as Prod/hv1, and not by a link",
+			model.AgentHostKey)
 	}
 	var host *model.HostRow
 	envID := ""
@@ -111,14 +117,16 @@ func HypervisorHost(r state.Reader, orgID, platform string, setting model.Settin
 	case host != nil && manages(envID, host.ID):
 		return host, nil
 	case host == nil && manages(envID, ""):
-		return nil, model.Errorf(model.Invalid, "%s: there is no host %.200q in this organization: see muster host list", model.AgentHostKey, text)
+		return nil, model.Errorf(model.Invalid, "%s: there is no host %.200q in this organization: see muster host list",
+			model.AgentHostKey, text)
 	}
 	return nil, errHypervisorRights(platform)
 }
 
 func errHypervisorRights(platform string) error {
-	return model.Errorf(model.Forbidden, "platform %q uses the hypervisor of a host, which equals root on that machine: only an administrator of "+
-		"the host in %s may create or change it", platform, model.AgentHostKey)
+	return model.Errorf(model.Forbidden,
+		"platform %q uses the hypervisor of a host, which equals root on that machine: only an administrator of "+
+			"the host in %s may create or change it", platform, model.AgentHostKey)
 }
 
 // HostPath returns ENVIRONMENT/HOST.
@@ -129,7 +137,8 @@ func HostPath(r state.Reader, host *model.HostRow) string {
 	return host.Name
 }
 
-// hypervisorWork returns the host of a hypervisor, whether it is to get its platform, and its platforms that have an earlier name of it.
+// hypervisorWork returns the host of a hypervisor, whether it is to get its platform, and its platforms that have an
+// earlier name of it.
 func hypervisorWork(r state.Reader, hostID string) (host *model.HostRow, offer bool, stale []*model.PlatformRow) {
 	row, reported := state.Get[model.HypervisorRow](r, hostID)
 	host, exists := state.Get[model.HostRow](r, hostID)
@@ -141,7 +150,8 @@ func hypervisorWork(r state.Reader, hostID string) (host *model.HostRow, offer b
 	}
 	name := string(model.ToJSON(HostPath(r, host)))
 	for _, p := range platformsOn(r, host) {
-		if s, ok := state.Get[model.SettingRow](r, model.SettingKey(p.ID, model.AgentHostKey)); ok && string(model.ToJSON(s.Value)) != name {
+		if s, ok := state.Get[model.SettingRow](r, model.SettingKey(p.ID, model.AgentHostKey)); ok &&
+			string(model.ToJSON(s.Value)) != name {
 			stale = append(stale, p)
 		}
 	}
@@ -164,8 +174,9 @@ func HypervisorsToFollow(r state.Reader) (due []string) {
 	return due
 }
 
-// FollowHypervisor creates the platform of a host that reports a hypervisor for the first time, with the driver's parameters and
-// files. It also writes the host's present name to its platforms. Errors: those of CreatePlatform and CheckQuota.
+// FollowHypervisor creates the platform of a host that reports a hypervisor for the first time, with the driver's
+// parameters and files. It also writes the host's present name to its platforms. Errors: those of CreatePlatform and
+// CheckQuota.
 func FollowHypervisor(tx *state.Tx, hostID string, parameters []model.Parameter, files map[string][]byte) error {
 	host, offer, stale := hypervisorWork(tx, hostID)
 	if host == nil {
@@ -202,10 +213,19 @@ func FollowHypervisor(tx *state.Tx, hostID string, parameters []model.Parameter,
 	return createHypervisorPlatform(tx, host, settings, parameters, files)
 }
 
-func createHypervisorPlatform(tx *state.Tx, host *model.HostRow, settings []model.Setting, parameters []model.Parameter, files map[string][]byte) error {
+func createHypervisorPlatform(
+	tx *state.Tx,
+	host *model.HostRow,
+	settings []model.Setting,
+	parameters []model.Parameter,
+	files map[string][]byte,
+) error {
 	doc := model.Platform{
-		Name: host.Name, Description: "the hypervisor of a host, reached through its agent", Driver: model.Driver{ClassName: model.AgentDriver},
-		Settings: settings, Parameters: parameters,
+		Name:        host.Name,
+		Description: "the hypervisor of a host, reached through its agent",
+		Driver:      model.Driver{ClassName: model.AgentDriver},
+		Settings:    settings,
+		Parameters:  parameters,
 	}
 	if _, err := lookup.ByName[model.PlatformRow](tx, host.OrgID, doc.Name); err == nil {
 		doc.Name = fmt.Sprintf("%.40s-%.8s", host.Name, strings.ToLower(host.ID))

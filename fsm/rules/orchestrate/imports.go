@@ -19,7 +19,8 @@ const (
 	importsEvery    = time.Minute
 )
 
-// BeginImport creates the organization of an import, which is invisible until FinishImport. Errors: Invalid, Conflict (the name is taken).
+// BeginImport creates the organization of an import, which is invisible until FinishImport. Errors: Invalid, Conflict
+// (the name is taken).
 func BeginImport(tx *state.Tx, doc model.Organization, by string) (*model.OrganizationRow, error) {
 	if err := checkOrganizationName(tx, doc.Name); err != nil {
 		return nil, err
@@ -35,7 +36,8 @@ func BeginImport(tx *state.Tx, doc model.Organization, by string) (*model.Organi
 	return o, state.Put(tx, o)
 }
 
-// ContinueImport checks that an import was not abandoned, and records that it is running. Error: Conflict (it was deleted as abandoned).
+// ContinueImport checks that an import was not abandoned, and records that it is running. Error: Conflict (it was
+// deleted as abandoned).
 func ContinueImport(tx *state.Tx, orgID string) error {
 	o, ok := state.Get[model.OrganizationRow](tx, orgID)
 	if !ok || o.Importing == nil {
@@ -49,8 +51,8 @@ func ContinueImport(tx *state.Tx, orgID string) error {
 	return state.Put(tx, o)
 }
 
-// FinishImport gives an imported organization its name. If it has no administrator, adminID becomes one. Error: Conflict (the
-// name was taken in the meantime, or the import was deleted as abandoned).
+// FinishImport gives an imported organization its name. If it has no administrator, adminID becomes one. Error:
+// Conflict (the name was taken in the meantime, or the import was deleted as abandoned).
 func FinishImport(tx *state.Tx, orgID, adminID string) (*model.OrganizationRow, error) {
 	if err := ContinueImport(tx, orgID); err != nil {
 		return nil, err

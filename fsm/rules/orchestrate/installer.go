@@ -9,11 +9,13 @@ import (
 	"github.com/muster-hq/muster/fsm/state"
 )
 
-// RecordInstallerReport records that the installer on a machine has "started", is "done" or has "failed". A failure fails
-// the job, which keeps the end of log; the caller has masked its secrets. Error: Conflict (the machine is not being created).
+// RecordInstallerReport records that the installer on a machine has "started", is "done" or has "failed". A failure
+// fails the job, which keeps the end of log; the caller has masked its secrets. Error: Conflict (the machine is not
+// being created).
 func RecordInstallerReport(tx *state.Tx, instanceID, report, log string) error {
 	w, i, err := installation(tx, instanceID)
-	delayed := err == nil && w.Installer == "done" && report == "started" && len(w.Boots) > 0 // the next boot would get the installer again
+	// The next boot would get the installer again.
+	delayed := err == nil && w.Installer == "done" && report == "started" && len(w.Boots) > 0
 	if err != nil || w.Installer == report || delayed {
 		return err
 	}
@@ -40,14 +42,15 @@ func RecordInstallerReport(tx *state.Tx, instanceID, report, log string) error {
 	return state.Put(tx, w)
 }
 
-// RecordInstallerStep records the step at which an installer works, which ends its question. Work that has failed because of that
-// question continues. Error: Conflict (the machine is not being created).
+// RecordInstallerStep records the step at which an installer works, which ends its question. Work that has failed
+// because of that question continues. Error: Conflict (the machine is not being created).
 func RecordInstallerStep(tx *state.Tx, instanceID, step string) error {
 	w, i, err := installation(tx, instanceID)
 	if err != nil {
 		return err
 	}
-	if err := notify.MachineNote(tx, i, stageInstall, "the installer is at step "+model.PlainText(step)); err != nil || !endQuestion(w) {
+	if err := notify.MachineNote(tx, i, stageInstall, "the installer is at step "+model.PlainText(step)); err != nil ||
+		!endQuestion(w) {
 		return err
 	}
 	if w.Failed {
@@ -56,8 +59,8 @@ func RecordInstallerStep(tx *state.Tx, instanceID, step string) error {
 	return state.Put(tx, w)
 }
 
-// RecordInstallerQuestion records that an installer waits for an answer, with the end of its log. The caller has masked the secrets of
-// both. Error: Conflict (the machine is not being created).
+// RecordInstallerQuestion records that an installer waits for an answer, with the end of its log. The caller has masked
+// the secrets of both. Error: Conflict (the machine is not being created).
 func RecordInstallerQuestion(tx *state.Tx, instanceID, question, log string) error {
 	w, i, err := installation(tx, instanceID)
 	question = model.PlainText(question)
@@ -67,7 +70,12 @@ func RecordInstallerQuestion(tx *state.Tx, instanceID, question, log string) err
 	w.Question = question
 	w.Asked = tx.Now()
 	w.Console = consoleTail(log)
-	warning := model.MachineEntry{Instance: i.ID, Step: stageInstall, Result: model.StepWarning, Text: model.WaitsAtQuestion + question}
+	warning := model.MachineEntry{
+		Instance: i.ID,
+		Step:     stageInstall,
+		Result:   model.StepWarning,
+		Text:     model.WaitsAtQuestion + question,
+	}
 	return errors.Join(notify.MachineEntry(tx, i.HostID, warning), state.Put(tx, w))
 }
 

@@ -15,7 +15,13 @@ import (
 // createInstance creates the running instance of a host and queues the installation of its applications.
 func createInstance(tx *state.Tx, h *model.HostRow, props []model.Property) error {
 	i := &model.InstanceRow{
-		ID: model.NewID(), OrgID: h.OrgID, HostID: h.ID, Version: 1, State: model.InstanceRunning, Properties: sortedProperties(nil, props), Created: tx.Now(),
+		ID:         model.NewID(),
+		OrgID:      h.OrgID,
+		HostID:     h.ID,
+		Version:    1,
+		State:      model.InstanceRunning,
+		Properties: sortedProperties(nil, props),
+		Created:    tx.Now(),
 	}
 	waiting := *i
 	waiting.Provisioning = true // so that nothing is queued before the installation
@@ -31,7 +37,8 @@ func createInstance(tx *state.Tx, h *model.HostRow, props []model.Property) erro
 	return installAll(tx, h.ID)
 }
 
-// prepareInstallation gives a host whose machine gets no changes yet its roles, and records that no earlier write concerns it.
+// prepareInstallation gives a host whose machine gets no changes yet its roles, and records that no earlier write
+// concerns it.
 func prepareInstallation(tx *state.Tx, h *model.HostRow) error {
 	if err := CatchUp(tx, h.ID); err != nil {
 		return err
@@ -92,9 +99,9 @@ func LockInstance(tx *state.Tx, orgID, hostID string, locked bool) error {
 	return state.Put(tx, i)
 }
 
-// DeleteInstance deletes the instance of a host with its agent, the changes that were not begun and the compliance errors, but
-// not the machine. The host is DEFINED again. Processed changes stay readable. If the agent had a change, its unfinished tasks
-// end as interrupted. Errors: NotFound, Conflict (it is locked).
+// DeleteInstance deletes the instance of a host with its agent, the changes that were not begun and the compliance
+// errors, but not the machine. The host is DEFINED again. Processed changes stay readable. If the agent had a change,
+// its unfinished tasks end as interrupted. Errors: NotFound, Conflict (it is locked).
 func DeleteInstance(tx *state.Tx, orgID, hostID string) error {
 	i, err := instanceFor(tx, orgID, hostID)
 	if err != nil {
@@ -105,7 +112,9 @@ func DeleteInstance(tx *state.Tx, orgID, hostID string) error {
 	}
 	for _, id := range state.Keys[model.Order](tx, model.OpenOrderOf(hostID)) {
 		o, _ := state.Edit[model.Order](tx, id)
-		if err := agents.CloseOrder(tx, o, "interrupted: the instance was forgotten while the agent had this; whether it took effect is not known", true); err != nil {
+		if err := agents.CloseOrder(tx, o,
+			"interrupted: the instance was forgotten while the agent had this; whether it took effect is not known",
+			true); err != nil {
 			return err
 		}
 	}
@@ -138,8 +147,8 @@ func deleteInstanceRows(tx *state.Tx, hostID string) {
 	state.Delete[model.InstanceRow](tx, hostID)
 }
 
-// SetProperties merges facts into the properties of a machine; handlers run for property settings whose value changes. It writes nothing if
-// all are known already. Error: NotFound (the instance).
+// SetProperties merges facts into the properties of a machine; handlers run for property settings whose value changes.
+// It writes nothing if all are known already. Error: NotFound (the instance).
 func SetProperties(tx *state.Tx, hostID string, props []model.Property) error {
 	i, ok := state.Edit[model.InstanceRow](tx, hostID)
 	if !ok {

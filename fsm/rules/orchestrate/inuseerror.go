@@ -6,7 +6,8 @@ import (
 	"github.com/muster-hq/muster/fsm/state"
 )
 
-// InUseError refuses to delete an object that hosts use. Its text contains only their number: name the hosts that the reader may see.
+// InUseError refuses to delete an object that hosts use. Its text contains only their number: name the hosts that the
+// reader may see.
 type InUseError struct {
 	Refused *model.Error
 	Hosts   []*model.HostRow // by environment and name

@@ -9,9 +9,9 @@ import (
 	"github.com/muster-hq/muster/fsm/state"
 )
 
-// withLinkHandlers runs write, which creates, deletes or moves what is at some paths, and runs the handlers for the given keys of
-// the owner and for settings that link to these paths. For an organization that is being imported it runs only write, since no
-// host has a machine.
+// withLinkHandlers runs write, which creates, deletes or moves what is at some paths, and runs the handlers for the
+// given keys of the owner and for settings that link to these paths. For an organization that is being imported it runs
+// only write, since no host has a machine.
 func withLinkHandlers(tx *state.Tx, o model.Owner, keys []string, write func() error, paths ...string) error {
 	if isImporting(tx, o.OrgID) {
 		return write()
@@ -19,8 +19,8 @@ func withLinkHandlers(tx *state.Tx, o model.Owner, keys []string, write func() e
 	return withHandlers(tx, o, slices.Concat(keys, linkedKeys(tx, o.OrgID, paths...)), Trigger{Handlers: true}, write)
 }
 
-// createLinked stores a new object with its settings. Handlers run for the given keys, and where links already led to it. Errors:
-// Invalid, Conflict (the name is taken).
+// createLinked stores a new object with its settings. Handlers run for the given keys, and where links already led to
+// it. Errors: Invalid, Conflict (the name is taken).
 func createLinked[T any, P namedRow[T]](tx *state.Tx, row *T, settings []model.Setting, keys ...string) error {
 	if err := checkNameFree(tx, P(row)); err != nil {
 		return err
@@ -86,7 +86,8 @@ func linkedKeys(r state.Reader, orgID string, paths ...string) []string {
 	return slices.Compact(keys)
 }
 
-// propertyKeys returns the keys of settings that take their value from machine properties that differ between was and is.
+// propertyKeys returns the keys of settings that take their value from machine properties that differ between was and
+// is.
 func propertyKeys(r state.Reader, orgID string, was, is []model.Property) []string {
 	var keys []string
 	for _, s := range state.List[model.SettingRow](r, model.PropertiesOf(orgID)) {
@@ -102,14 +103,20 @@ func propertyKeys(r state.Reader, orgID string, was, is []model.Property) []stri
 	return slices.Compact(keys)
 }
 
-// withProperties runs write, which changes the properties of a host's machine, and runs the handlers of settings that take their value from
-// them.
+// withProperties runs write, which changes the properties of a host's machine, and runs the handlers of settings that
+// take their value from them.
 func withProperties(tx *state.Tx, h *model.HostRow, was, is []model.Property, write func() error) error {
 	keys := propertyKeys(tx, h.OrgID, was, is)
 	if len(keys) == 0 {
 		return write()
 	}
-	return withChanges(tx, model.DeferredPlan{OrgID: h.OrgID, Kind: model.DeferredSettings, Owner: lookup.OwnerOf(h), Keys: keys, ByMachine: true}, write)
+	return withChanges(tx, model.DeferredPlan{
+		OrgID:     h.OrgID,
+		Kind:      model.DeferredSettings,
+		Owner:     lookup.OwnerOf(h),
+		Keys:      keys,
+		ByMachine: true,
+	}, write)
 }
 
 // moveJobInputs rewrites the inputs of jobs that contain a path that changes.

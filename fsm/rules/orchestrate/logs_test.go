@@ -34,7 +34,9 @@ func TestLogsOfADeletedOrganization(t *testing.T) {
 	})
 	for _, org := range []string{"A", "B"} {
 		do(func(tx *state.Tx) error {
-			for _, log := range []string{model.NotificationLogOf(org), model.AgentLogOf(org), model.OtherLogOf(org), model.DeliveryLogOf(org, "h")} {
+			for _, log := range []string{
+				model.NotificationLogOf(org), model.AgentLogOf(org), model.OtherLogOf(org), model.DeliveryLogOf(org, "h"),
+			} {
 				if err := notify.Log(tx, log, "", "", "hello"); err != nil {
 					return err
 				}
@@ -53,7 +55,9 @@ func TestLogsOfADeletedOrganization(t *testing.T) {
 		}
 		return state.Logs(db.Local())
 	}
-	if got := tidy(); !slices.Equal(got, []string{"agent/A", "audit/A", "audit/B", "audit/site", "notification/A", "other/A"}) {
+	if got := tidy(); !slices.Equal(got, []string{
+		"agent/A", "audit/A", "audit/B", "audit/site", "notification/A", "other/A",
+	}) {
 		t.Errorf("at first there are %q", got)
 	}
 	now = now.Add(101 * time.Hour)
@@ -107,11 +111,17 @@ func TestHostLogs(t *testing.T) {
 		})
 		return all
 	}
-	if got := lines(model.AgentLogOf(w.Org)); !slices.Equal(got, []string{"Default/h1: a machine enrolled", "Default/h1: the agent is disconnected", "Default/h1: the agent is connected"}) {
+	if got := lines(model.AgentLogOf(w.Org)); !slices.Equal(got, []string{
+		"Default/h1: a machine enrolled",
+		"Default/h1: the agent is disconnected",
+		"Default/h1: the agent is connected",
+	}) {
 		t.Errorf("the agents' log: %q", got)
 	}
 	got := lines(model.NotificationLogOf(w.Org))
-	if len(got) != 3 || !strings.Contains(got[0], "failed: 1 of") || !strings.HasPrefix(got[1], "Default/h1: applications/web/services/httpd has drifted: service httpd: ") || got[2] != "Default/h1: applications/web/services/httpd is in sync again" {
+	if len(got) != 3 || !strings.Contains(got[0], "failed: 1 of") ||
+		!strings.HasPrefix(got[1], "Default/h1: applications/web/services/httpd has drifted: service httpd: ") ||
+		got[2] != "Default/h1: applications/web/services/httpd is in sync again" {
 		t.Errorf("notices: %q", got)
 	}
 }
@@ -136,8 +146,15 @@ func BenchmarkAudit(b *testing.B) {
 					if err := state.Put(tx, row); err != nil || !audited {
 						return err
 					}
-					return notify.Audit(tx, org, model.AuditRecord{Actor: "ann", Kind: model.ActorUser, Address: "192.0.2.1", Request: "0123456789abcdef",
-						Action: "settings.update", Object: "organizations/acme/settings/port", Message: "updated settings/port"})
+					return notify.Audit(tx, org, model.AuditRecord{
+						Actor:   "ann",
+						Kind:    model.ActorUser,
+						Address: "192.0.2.1",
+						Request: "0123456789abcdef",
+						Action:  "settings.update",
+						Object:  "organizations/acme/settings/port",
+						Message: "updated settings/port",
+					})
 				})
 				if err != nil {
 					b.Fatal(err)

@@ -25,10 +25,10 @@ type DriverInfo struct {
 	Lacks      []model.MachineAction // power actions that it does not have
 }
 
-// Provision starts to create the machine of a host with the driver of its platform. The host is PROVISIONING from then on. It
-// also retries a provisioning that failed for good, and replaces a machine that was deleted on the platform, whose disks stay.
-// driver returns a driver by the class that the platform names. Errors:
-// NotFound (the host), Conflict (no platform, no driver, there is a machine, its agent is connected).
+// Provision starts to create the machine of a host with the driver of its platform. The host is PROVISIONING from then
+// on. It also retries a provisioning that failed for good, and replaces a machine that was deleted on the platform,
+// whose disks stay. driver returns a driver by the class that the platform names. Errors: NotFound (the host), Conflict
+// (no platform, no driver, there is a machine, its agent is connected).
 func Provision(tx *state.Tx, orgID, hostID string, driver func(class string) (DriverInfo, bool)) error {
 	h, err := lookup.ByID[model.HostRow](tx, orgID, hostID)
 	if err != nil {
@@ -45,7 +45,8 @@ func Provision(tx *state.Tx, orgID, hostID string, driver func(class string) (Dr
 			return err
 		}
 		// Muster has not deleted the machine, so it does not know who needs its disks.
-		if err := notify.MachineNote(tx, i, "platform", "what is left of the machine stays as an orphan: see muster platform clean"); err != nil {
+		if err := notify.MachineNote(tx, i, "platform",
+			"what is left of the machine stays as an orphan: see muster platform clean"); err != nil {
 			return err
 		}
 	}
@@ -59,16 +60,23 @@ func checkNotMigrated(r state.Reader, h *model.HostRow, i *model.InstanceRow) er
 	}
 	if a, ok := state.Find[model.Agent](r, model.AgentOfHost(h.ID)); ok {
 		if p, ok := state.Get[model.Presence](r, a.ID); ok && p.Up {
-			return model.Errorf(model.Conflict, "the machine of host %q is no longer on its platform, but its agent is connected, so it probably runs elsewhere "+
-				"on the same disk: keep it with muster machine forget, or turn it off and wait until its agent is disconnected", h.Name)
+			return model.Errorf(model.Conflict,
+				"the machine of host %q is no longer on its platform, but its agent is connected, so it probably runs elsewhere "+
+					"on the same disk: keep it with muster machine forget, or turn it off and wait until its agent is disconnected",
+				h.Name)
 		}
 	}
 	return nil
 }
 
-// Reattach records an existing machine for a host (contract section 2.1). The host is PROVISIONING until the machine's agent has
-// enrolled with its token. Errors: those of Provision; Invalid (a property).
-func Reattach(tx *state.Tx, orgID, hostID string, props []model.Property, driver func(class string) (DriverInfo, bool)) error {
+// Reattach records an existing machine for a host (contract section 2.1). The host is PROVISIONING until the machine's
+// agent has enrolled with its token. Errors: those of Provision; Invalid (a property).
+func Reattach(
+	tx *state.Tx,
+	orgID, hostID string,
+	props []model.Property,
+	driver func(class string) (DriverInfo, bool),
+) error {
 	h, err := lookup.ByID[model.HostRow](tx, orgID, hostID)
 	if err != nil {
 		return err
@@ -79,7 +87,8 @@ func Reattach(tx *state.Tx, orgID, hostID string, props []model.Property, driver
 	if _, ok := state.Get[model.InstanceRow](tx, hostID); ok {
 		return errHasInstance(h)
 	}
-	return beginProvisioning(tx, h, driver, model.MachineWork{Do: model.ActionAttach, Step: model.StepCall}, sortedProperties(nil, props))
+	return beginProvisioning(tx, h, driver, model.MachineWork{Do: model.ActionAttach, Step: model.StepCall},
+		sortedProperties(nil, props))
 }
 
 // checkProperties returns Invalid for properties that cannot be stored.
@@ -91,7 +100,8 @@ func checkProperties(props []model.Property) error {
 	for i, p := range props {
 		switch {
 		case !names.MatchString(p.Key):
-			return model.Errorf(model.Invalid, "property %d: the key %q is invalid: give letters, digits, dots, dashes, colons and underscores, at most 64, beginning with a letter", i, p.Key)
+			return model.Errorf(model.Invalid, "property %d: the key %q is invalid: give letters, digits, dots, dashes, "+
+				"colons and underscores, at most 64, beginning with a letter", i, p.Key)
 		case slices.ContainsFunc(props[:i], func(o model.Property) bool { return o.Key == p.Key }):
 			return model.Errorf(model.Invalid, "property %q is given twice: keep one", p.Key)
 		}
@@ -103,10 +113,17 @@ func checkProperties(props []model.Property) error {
 }
 
 // beginProvisioning creates the instance of a host, the token of its agent, and the work on its machine.
-func beginProvisioning(tx *state.Tx, h *model.HostRow, driver func(string) (DriverInfo, bool), w model.MachineWork, props []model.Property) error {
+func beginProvisioning(
+	tx *state.Tx,
+	h *model.HostRow,
+	driver func(string) (DriverInfo, bool),
+	w model.MachineWork,
+	props []model.Property,
+) error {
 	_, p, err := lookup.PlatformOf(tx, h.OrgID, h.ID)
 	if err != nil {
-		return model.Errorf(model.Conflict, "host %q has no platform, which is needed to make its machine: give it one first", h.Name)
+		return model.Errorf(model.Conflict, "host %q has no platform, which is needed to make its machine: give it one first",
+			h.Name)
 	}
 	class := p.Document.Driver.ClassName
 	if _, ok := driver(class); !ok {
@@ -120,8 +137,16 @@ func beginProvisioning(tx *state.Tx, h *model.HostRow, driver func(string) (Driv
 		return err
 	}
 	i := &model.InstanceRow{
-		ID: model.NewID(), OrgID: h.OrgID, HostID: h.ID, Version: 1, State: model.InstanceStarting, Properties: props, Created: tx.Now(),
-		Provisioning: true, Agentless: agentless, PlatformID: p.ID,
+		ID:           model.NewID(),
+		OrgID:        h.OrgID,
+		HostID:       h.ID,
+		Version:      1,
+		State:        model.InstanceStarting,
+		Properties:   props,
+		Created:      tx.Now(),
+		Provisioning: true,
+		Agentless:    agentless,
+		PlatformID:   p.ID,
 	}
 	if err := withProperties(tx, h, nil, props, func() error { return state.Put(tx, i) }); err != nil {
 		return err
@@ -138,7 +163,8 @@ func beginProvisioning(tx *state.Tx, h *model.HostRow, driver func(string) (Driv
 }
 
 func errNoDriver(p *model.PlatformRow) error {
-	return model.Errorf(model.Conflict, "platform %q needs the driver %s, which this server does not have", p.Name, p.Document.Driver.ClassName)
+	return model.Errorf(model.Conflict, "platform %q needs the driver %s, which this server does not have",
+		p.Name, p.Document.Driver.ClassName)
 }
 
 // beginWork stores the next work on a machine.
@@ -154,7 +180,8 @@ func beginWork(tx *state.Tx, h *model.HostRow, i *model.InstanceRow, class strin
 	w.Actor = tx.Actor()
 	if w.Do == model.ActionCleanUp {
 		w.Actor = ""
-	} else if err := notify.Host(tx, model.OtherLogOf, model.NoticeExecute, h.ID, "machine: "+string(w.Do)+" begins"+AskedBy(tx)); err != nil {
+	} else if err := notify.Host(tx, model.OtherLogOf, model.NoticeExecute, h.ID,
+		"machine: "+string(w.Do)+" begins"+AskedBy(tx)); err != nil {
 		return err
 	}
 	if err := errors.Join(cancelStage(tx, i), beginStage(tx, &w, firstStage(&w))); err != nil {
@@ -174,7 +201,9 @@ func provisionAgain(tx *state.Tx, h *model.HostRow, i *model.InstanceRow) error 
 		return errHasInstance(h)
 	}
 	if !w.Failed {
-		return model.Errorf(model.Conflict, "host %q has an instance already: its provisioning is in progress since %s, at step %s", h.Name, model.FormatTime(w.Begun), w.Stage)
+		return model.Errorf(model.Conflict,
+			"host %q has an instance already: its provisioning is in progress since %s, at step %s",
+			h.Name, model.FormatTime(w.Begun), w.Stage)
 	}
 	return retryWork(tx, w)
 }
@@ -233,15 +262,20 @@ func ResumeMachine(tx *state.Tx, instanceID, mark string) error {
 	if !ok || w.Mark != mark {
 		return nil
 	}
-	note := model.MachineEntry{Instance: instanceID, Step: w.Stage, Result: model.StepNote, Text: "settings or templates have changed: trying again"}
+	note := model.MachineEntry{
+		Instance: instanceID,
+		Step:     w.Stage,
+		Result:   model.StepNote,
+		Text:     "settings or templates have changed: trying again",
+	}
 	if err := notify.MachineEntry(tx, w.HostID, note); err != nil {
 		return err
 	}
 	return restartWork(tx, w)
 }
 
-// MachineToken derives the enrollment token of an instance from the organization's seed: its id and the seed of its key. It
-// is not stored, and every leader derives the same one for a repeated call of the driver.
+// MachineToken derives the enrollment token of an instance from the organization's seed: its id and the seed of its
+// key. It is not stored, and every leader derives the same one for a repeated call of the driver.
 func MachineToken(r state.Reader, orgID, instanceID string) (id string, seed []byte, err error) {
 	key, ok := state.Get[model.OrgKey](r, orgID)
 	if !ok {
@@ -255,7 +289,8 @@ func MachineToken(r state.Reader, orgID, instanceID string) (id string, seed []b
 	return hex.EncodeToString(raw[ed25519.SeedSize:]), raw[:ed25519.SeedSize], nil
 }
 
-// ensureMachineToken stores the public key of the token with which the agent of an instance enrolls, unless it is stored already.
+// ensureMachineToken stores the public key of the token with which the agent of an instance enrolls, unless it is
+// stored already.
 func ensureMachineToken(tx *state.Tx, i *model.InstanceRow) (*model.EnrollToken, error) {
 	h, err := lookup.ByID[model.HostRow](tx, i.OrgID, i.HostID)
 	if err != nil {
@@ -269,14 +304,21 @@ func ensureMachineToken(tx *state.Tx, i *model.InstanceRow) (*model.EnrollToken,
 		return t, nil
 	}
 	t := &model.EnrollToken{
-		ID: id, OrgID: i.OrgID, EnvID: h.EnvID(), PublicKey: ed25519.NewKeyFromSeed(seed).Public().(ed25519.PublicKey), Uses: 1,
-		Created: tx.Now(), Creator: tx.Actor(), HostID: i.HostID, InstanceID: i.ID,
+		ID:         id,
+		OrgID:      i.OrgID,
+		EnvID:      h.EnvID(),
+		PublicKey:  ed25519.NewKeyFromSeed(seed).Public().(ed25519.PublicKey),
+		Uses:       1,
+		Created:    tx.Now(),
+		Creator:    tx.Actor(),
+		HostID:     i.HostID,
+		InstanceID: i.ID,
 	}
 	return t, state.Put(tx, t)
 }
 
-// MachineTokenOf returns the token of a host's machine, and its instance. Errors: NotFound (the host, the instance), Conflict
-// (the agent has enrolled).
+// MachineTokenOf returns the token of a host's machine, and its instance. Errors: NotFound (the host, the instance),
+// Conflict (the agent has enrolled).
 func MachineTokenOf(tx *state.Tx, orgID, hostID string) (*model.EnrollToken, *model.InstanceRow, error) {
 	h, err := lookup.ByID[model.HostRow](tx, orgID, hostID)
 	if err != nil {
@@ -289,26 +331,31 @@ func MachineTokenOf(tx *state.Tx, orgID, hostID string) (*model.EnrollToken, *mo
 	case i.Agentless:
 		return nil, nil, ErrAgentless(h)
 	case !i.Provisioning:
-		return nil, nil, model.Errorf(model.Conflict, "the machine of host %q has an agent already: its token is used up", h.Name)
+		return nil, nil, model.Errorf(model.Conflict, "the machine of host %q has an agent already: its token is used up",
+			h.Name)
 	}
 	t, err := ensureMachineToken(tx, i)
 	if err == nil && t.Used >= t.Uses {
-		return nil, nil, model.Errorf(model.Conflict, "the token of the machine of host %q is used up: muster machine reenroll prints a new one", h.Name)
+		return nil, nil, model.Errorf(model.Conflict,
+			"the token of the machine of host %q is used up: muster machine reenroll prints a new one", h.Name)
 	}
 	return t, i, err
 }
 
-// enrollMachine makes the machine of a token the one of its host, and queues the installation of the host's applications.
+// enrollMachine makes the machine of a token the one of its host, and queues the installation of the host's
+// applications.
 func enrollMachine(tx *state.Tx, t *model.EnrollToken, facts map[string]string) (*model.HostRow, error) {
 	i, ok := state.Edit[model.InstanceRow](tx, t.HostID)
 	h, there := state.Get[model.HostRow](tx, t.HostID)
 	if !ok || !there || i.ID != t.InstanceID {
-		return nil, model.Errorf(model.Forbidden, "the machine of this enrollment token was deleted: provision its host again, and use the new token")
+		return nil, model.Errorf(model.Forbidden,
+			"the machine of this enrollment token was deleted: provision its host again, and use the new token")
 	}
 	if _, has := state.Find[model.Agent](tx, model.AgentOfHost(h.ID)); has || !i.Provisioning {
 		return nil, model.Errorf(model.Conflict, "the machine of host %q has an agent already", h.Name)
 	}
-	if err := SetProperties(tx, h.ID, knownProperties(h, i, facts)); err != nil { // before the installation, which uses them
+	// Before the installation, which uses them.
+	if err := SetProperties(tx, h.ID, knownProperties(h, i, facts)); err != nil {
 		return nil, err
 	}
 	if err := prepareInstallation(tx, h); err != nil {
@@ -329,7 +376,8 @@ func enrollMachine(tx *state.Tx, t *model.EnrollToken, facts map[string]string) 
 	if err := installAll(tx, h.ID); err != nil {
 		return nil, err
 	}
-	if err := notify.Host(tx, model.OtherLogOf, model.NoticeProvisioned, h.ID, "provisioned: the machine runs and its agent has enrolled"); err != nil {
+	if err := notify.Host(tx, model.OtherLogOf, model.NoticeProvisioned, h.ID,
+		"provisioned: the machine runs and its agent has enrolled"); err != nil {
 		return nil, err
 	}
 	counter, ok := state.Get[model.ChangeCounter](tx, h.ID)
@@ -340,7 +388,8 @@ func enrollMachine(tx *state.Tx, t *model.EnrollToken, facts map[string]string) 
 	return h, state.Put(tx, i)
 }
 
-// endWaitForAgent ends the work that waits for the agent of a machine. Work in which the driver has more to do continues.
+// endWaitForAgent ends the work that waits for the agent of a machine. Work in which the driver has more to do
+// continues.
 func endWaitForAgent(tx *state.Tx, i *model.InstanceRow) error {
 	w, ok := state.Edit[model.MachineWork](tx, i.ID)
 	switch {
@@ -361,13 +410,14 @@ func checkHasAgent(r state.Reader, h *model.HostRow) error {
 	case i.Agentless:
 		return ErrAgentless(h)
 	case i.Provisioning:
-		return model.Errorf(model.Conflict, "the machine of host %q has no agent yet: wait until the host is provisioned", h.Name)
+		return model.Errorf(model.Conflict, "the machine of host %q has no agent yet: wait until the host is provisioned",
+			h.Name)
 	}
 	return nil
 }
 
-// Destroy deletes the instance of a host, which is DEFINED at once, and starts the destruction of its machine by the driver. A
-// machine that no driver made is only forgotten. Errors: NotFound, Conflict (it is locked, or was migrated).
+// Destroy deletes the instance of a host, which is DEFINED at once, and starts the destruction of its machine by the
+// driver. A machine that no driver made is only forgotten. Errors: NotFound, Conflict (it is locked, or was migrated).
 func Destroy(tx *state.Tx, orgID, hostID string) error {
 	i, err := instanceFor(tx, orgID, hostID)
 	if err != nil {
@@ -391,7 +441,11 @@ func Destroy(tx *state.Tx, orgID, hostID string) error {
 	if len(i.Addresses) > 0 {
 		remains.Power, _ = PowerSettings(tx, orgID, hostID) // without them the machine stays on
 	}
-	return beginWork(tx, h, i, p.Document.Driver.ClassName, model.MachineWork{Do: model.ActionDestroy, Step: model.StepCall, Remains: remains})
+	return beginWork(tx, h, i, p.Document.Driver.ClassName, model.MachineWork{
+		Do:      model.ActionDestroy,
+		Step:    model.StepCall,
+		Remains: remains,
+	})
 }
 
 // deleteMachineWork deletes the work on the machine of a host and its token.
@@ -422,8 +476,16 @@ func Machines(r state.Reader, orgID string) []model.Machine {
 // DescribeMachine returns the document of the work on a machine.
 func DescribeMachine(r state.Reader, w *model.MachineWork) model.Machine {
 	doc := model.Machine{
-		ID: w.InstanceID, Organization: lookup.OrganizationName(r, w.OrgID), Host: w.Name, Do: w.Do, Step: string(w.Step), Attempts: w.Attempts,
-		Next: model.FormatTime(w.Next), Error: w.Error, Failed: w.Failed, Begun: model.FormatTime(w.Begun),
+		ID:           w.InstanceID,
+		Organization: lookup.OrganizationName(r, w.OrgID),
+		Host:         w.Name,
+		Do:           w.Do,
+		Step:         string(w.Step),
+		Attempts:     w.Attempts,
+		Next:         model.FormatTime(w.Next),
+		Error:        w.Error,
+		Failed:       w.Failed,
+		Begun:        model.FormatTime(w.Begun),
 	}
 	if p, ok := state.Get[model.PlatformRow](r, w.PlatformID); ok {
 		doc.Platform = p.Name
@@ -449,7 +511,8 @@ func RetryMachine(tx *state.Tx, orgID, id string) (*model.MachineWork, error) {
 	return w, retryWork(tx, w)
 }
 
-// AbandonMachine cancels the destruction of a machine, which then continues to exist. Errors: NotFound, Conflict (a host has it).
+// AbandonMachine cancels the destruction of a machine, which then continues to exist. Errors: NotFound, Conflict (a
+// host has it).
 func AbandonMachine(tx *state.Tx, orgID, id string) error {
 	w, err := machineWork(tx, orgID, id)
 	if err != nil {

@@ -19,8 +19,8 @@ func (s MachineStatus) AddsProperties(i *model.InstanceRow) bool {
 	})
 }
 
-// RecordMachineStatus records what happened to a machine without Muster. seen is its instance before the driver was asked.
-// Error: Conflict (the status may be outdated, since the instance has changed or work has begun).
+// RecordMachineStatus records what happened to a machine without Muster. seen is its instance before the driver was
+// asked. Error: Conflict (the status may be outdated, since the instance has changed or work has begun).
 func RecordMachineStatus(tx *state.Tx, seen *model.InstanceRow, s MachineStatus) error {
 	i, ok := state.Edit[model.InstanceRow](tx, seen.HostID)
 	if !ok || i.ID != seen.ID {
@@ -58,7 +58,8 @@ func RecordMachineStatus(tx *state.Tx, seen *model.InstanceRow, s MachineStatus)
 }
 
 // AdoptMachine makes an orphan the machine of a host. orphan has its ID, PlatformID, Handle and State. The host is
-// PROVISIONING until the machine's agent enrolls again, unless it is agentless. Errors: NotFound, Conflict (host or machine are taken).
+// PROVISIONING until the machine's agent enrolls again, unless it is agentless. Errors: NotFound, Conflict (host or
+// machine are taken).
 func AdoptMachine(tx *state.Tx, orgID, hostID string, orphan model.InstanceRow) error {
 	h, err := lookup.ByID[model.HostRow](tx, orgID, hostID)
 	if err != nil {

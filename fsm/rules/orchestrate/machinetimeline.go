@@ -46,7 +46,12 @@ func beginStage(tx *state.Tx, w *model.MachineWork, stage string) error {
 
 // endStage ends the current step of the timeline.
 func endStage(tx *state.Tx, w *model.MachineWork, result model.StepResult, text string) error {
-	return notify.MachineEntry(tx, w.HostID, model.MachineEntry{Instance: w.InstanceID, Step: w.Stage, Result: result, Text: text})
+	return notify.MachineEntry(tx, w.HostID, model.MachineEntry{
+		Instance: w.InstanceID,
+		Step:     w.Stage,
+		Result:   result,
+		Text:     text,
+	})
 }
 
 // retryStage records the error of an attempt, and that the step has another.
@@ -64,8 +69,8 @@ func cancelStage(tx *state.Tx, i *model.InstanceRow) error {
 	return notify.MachineEntry(tx, i.HostID, model.MachineEntry{Instance: i.ID, Result: model.StepCanceled})
 }
 
-// warnOfSharedMachineID warns if another machine of the organization has the machine id of a host's. The other host is not
-// named, since the reader may have no right to see it.
+// warnOfSharedMachineID warns if another machine of the organization has the machine id of a host's. The other host is
+// not named, since the reader may have no right to see it.
 func warnOfSharedMachineID(tx *state.Tx, hostID string) error {
 	i, ok := state.Get[model.InstanceRow](tx, hostID)
 	if !ok {
@@ -76,12 +81,19 @@ func warnOfSharedMachineID(tx *state.Tx, hostID string) error {
 	if !slices.ContainsFunc(same, func(other string) bool { return other != hostID }) {
 		return nil
 	}
-	const text = "another host has the same /etc/machine-id (property machineId), so both may get the same address: empty that file in the image"
+	const text = "another host has the same /etc/machine-id (property machineId), so both may get the same address: " +
+		"empty that file in the image"
 	return errors.Join(notify.Host(tx, model.AgentLogOf, model.NoticeAgent, hostID, text),
-		notify.MachineEntry(tx, hostID, model.MachineEntry{Instance: i.ID, Step: string(model.StepEnroll), Result: model.StepWarning, Text: text}))
+		notify.MachineEntry(tx, hostID, model.MachineEntry{
+			Instance: i.ID,
+			Step:     string(model.StepEnroll),
+			Result:   model.StepWarning,
+			Text:     text,
+		}))
 }
 
-// DeleteOldTimelines deletes the timelines of hosts that have had no machine for 30 days. It returns when to call it again.
+// DeleteOldTimelines deletes the timelines of hosts that have had no machine for 30 days. It returns when to call it
+// again.
 func DeleteOldTimelines(ctx context.Context, s Store) (deleted int, next time.Duration, err error) {
 	view, err := s.View(ctx)
 	if err != nil {

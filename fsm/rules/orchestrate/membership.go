@@ -15,7 +15,8 @@ import (
 	"github.com/muster-hq/muster/fsm/state"
 )
 
-// roleCause says why the roles of a host are evaluated. The zero value is a person's write that takes the host out of no role.
+// roleCause says why the roles of a host are evaluated. The zero value is a person's write that takes the host out of
+// no role.
 type roleCause struct {
 	machine bool                   // its machine reported something
 	before  map[string]fleet.Match // a person changed the host, which had these results until then
@@ -30,12 +31,16 @@ func (c roleCause) removes(role *model.RoleRow) bool {
 	return c.before[role.ID] != fleet.NoMatch
 }
 
-// roleMatcher returns the matcher of an organization. A transaction compiles it again only after it has written a role or an environment.
+// roleMatcher returns the matcher of an organization. A transaction compiles it again only after it has written a role
+// or an environment.
 func roleMatcher(r state.Reader, orgID string) *fleet.RoleMatcher {
 	type key struct{ orgID, rows string }
 	k := key{orgID: orgID}
 	if roles := state.Keys[model.RoleRow](r, model.AssignedRolesOf(orgID)); len(roles) > 0 {
-		k.rows = string(model.ToJSON([]any{state.List[model.RoleRow](r, model.ObjectsOf(orgID)), state.List[model.EnvironmentRow](r, model.ObjectsOf(orgID))}))
+		k.rows = string(model.ToJSON([]any{
+			state.List[model.RoleRow](r, model.ObjectsOf(orgID)),
+			state.List[model.EnvironmentRow](r, model.ObjectsOf(orgID)),
+		}))
 	}
 	return state.Cached(r, k, func() *fleet.RoleMatcher { return fleet.NewRoleMatcher(r, orgID) })
 }
@@ -51,7 +56,8 @@ func newMembershipPlanner(r state.Reader, orgID string) *membershipPlanner {
 	return &membershipPlanner{r, roleMatcher(r, orgID), map[[2]string]string{}}
 }
 
-// next returns the present membership of a host, and the one that it should have. If the roles that it would join conflict, it joins none.
+// next returns the present membership of a host, and the one that it should have. If the roles that it would join
+// conflict, it joins none.
 func (p *membershipPlanner) next(h *model.HostRow, cause roleCause) (old, next model.MembershipRow) {
 	old = lookup.Membership(p.r, h.ID)
 	old.OrgID = h.OrgID
@@ -61,7 +67,8 @@ func (p *membershipPlanner) next(h *model.HostRow, cause roleCause) (old, next m
 	var roles []*model.RoleRow
 	isNew := func(role *model.RoleRow) bool { return !slices.Contains(old.Roles, role.ID) }
 	for _, role := range p.matcher.Roles {
-		if m := results[role.ID]; m == fleet.Matches || (m == fleet.Unsure && !isNew(role.RoleRow) && !slices.Contains(old.Kept, role.ID)) {
+		if m := results[role.ID]; m == fleet.Matches ||
+			(m == fleet.Unsure && !isNew(role.RoleRow) && !slices.Contains(old.Kept, role.ID)) {
 			roles = append(roles, role.RoleRow)
 		}
 	}
@@ -133,7 +140,8 @@ func roleConflict(r state.Reader, a, b *model.RoleRow) string {
 	others := lookup.SettingRows(r, b.ID)
 	for _, s := range lookup.SettingRows(r, a.ID) {
 		i := slices.IndexFunc(others, func(o *model.SettingRow) bool { return o.Name == s.Name })
-		if i >= 0 && (s.Link != others[i].Link || s.Property != others[i].Property || s.Hosts != others[i].Hosts || (s.Hosts == "" && !sameJSON(s.Value, others[i].Value))) {
+		if i >= 0 && (s.Link != others[i].Link || s.Property != others[i].Property || s.Hosts != others[i].Hosts ||
+			(s.Hosts == "" && !sameJSON(s.Value, others[i].Value))) {
 			return fmt.Sprintf("the roles %q and %q give the setting %q different values", a.Name, b.Name, s.Name)
 		}
 	}
@@ -142,9 +150,12 @@ func roleConflict(r state.Reader, a, b *model.RoleRow) string {
 
 func errRoleConflict(r state.Reader, h *model.HostRow, conflict string) error {
 	if strings.HasSuffix(conflict, model.NoAgent) {
-		return model.Errorf(model.Conflict, "host %s: %s: leave it out of the role's selector, for example by a label", canonicalName(r, h), conflict)
+		return model.Errorf(model.Conflict, "host %s: %s: leave it out of the role's selector, for example by a label",
+			canonicalName(r, h), conflict)
 	}
-	return model.Errorf(model.Conflict, "%s, and the host %s would have both: give the same value, set it in only one, or change a selector", conflict, canonicalName(r, h))
+	return model.Errorf(model.Conflict,
+		"%s, and the host %s would have both: give the same value, set it in only one, or change a selector",
+		conflict, canonicalName(r, h))
 }
 
 // outdatedHosts returns the sorted ids of the hosts whose roles a plan changes, and the first new conflict.
@@ -164,7 +175,8 @@ func outdatedHosts(r state.Reader, write *model.DeferredPlan) (ids []string, con
 	return ids, conflict
 }
 
-// withRoles runs write, with which a person changes the name, environment or labels of a host, and then changes its roles.
+// withRoles runs write, with which a person changes the name, environment or labels of a host, and then changes its
+// roles.
 func withRoles(tx *state.Tx, hostID string, write func() error) error {
 	h, _ := state.Get[model.HostRow](tx, hostID) // the callers have read it
 	before := roleMatcher(tx, h.OrgID).Match(tx, h)
@@ -180,10 +192,12 @@ func withRoles(tx *state.Tx, hostID string, write func() error) error {
 }
 
 // errReleases ends a change of roles that a machine caused, and that would remove something from it.
-var errReleases = errors.New("its facts no longer fit its roles, but following them would remove resources: change a label of the host to confirm that")
+var errReleases = errors.New("its facts no longer fit its roles, but following them would remove resources: " +
+	"change a label of the host to confirm that")
 
-// assignRoles gives a host the roles that it should have, with their applications and settings. If nobody waits for the result, a
-// failure is stored as the problem of the host. Errors: Conflict (two roles differ), and those of an installation.
+// assignRoles gives a host the roles that it should have, with their applications and settings. If nobody waits for the
+// result, a failure is stored as the problem of the host. Errors: Conflict (two roles differ), and those of an
+// installation.
 func assignRoles(tx *state.Tx, hostID string, cause roleCause) error {
 	h, ok := state.Get[model.HostRow](tx, hostID)
 	if !ok {
@@ -243,7 +257,8 @@ func releases(tx *state.Tx, before state.Reader) bool {
 	return false
 }
 
-// changeMembership uninstalls with the old settings, changes the settings of what stays, and installs with the new ones.
+// changeMembership uninstalls with the old settings, changes the settings of what stays, and installs with the new
+// ones.
 func changeMembership(tx *state.Tx, h *model.HostRow, old, next model.MembershipRow, cause roleCause) error {
 	for _, ctx := range slices.Backward(plan.ContextsByPosition(tx, h.ID)) {
 		if ctx.ByRole && slices.Contains(old.AppIDs, ctx.AppID) && !slices.Contains(next.AppIDs, ctx.AppID) {
@@ -266,7 +281,10 @@ func changeMembership(tx *state.Tx, h *model.HostRow, old, next model.Membership
 		if _, installed := state.Find[model.ContextRow](tx, model.ContextOf(h.ID, id)); installed {
 			continue
 		}
-		if _, err := InstallApplication(tx, h.OrgID, h.ID, model.ApplicationContext{Application: lookup.ApplicationName(tx, id), ByRole: true}); err != nil {
+		if _, err := InstallApplication(tx, h.OrgID, h.ID, model.ApplicationContext{
+			Application: lookup.ApplicationName(tx, id),
+			ByRole:      true,
+		}); err != nil {
 			return err
 		}
 	}
@@ -289,7 +307,8 @@ func checkNotOfRole(r state.Reader, ctx *model.ContextRow) error {
 	m := lookup.Membership(r, ctx.HostID)
 	for _, role := range lookup.Roles(r, m.Roles) {
 		if slices.Contains(role.AppIDs, ctx.AppID) && !slices.Contains(m.Kept, role.ID) {
-			return model.Errorf(model.Conflict, "the role %q gives this host the application %q: take the host out of the role, or the application",
+			return model.Errorf(model.Conflict,
+				"the role %q gives this host the application %q: take the host out of the role, or the application",
 				role.Name, lookup.ApplicationName(r, ctx.AppID))
 		}
 	}
@@ -304,8 +323,11 @@ func followMachine(tx *state.Tx, h *model.HostRow) error {
 	return assignRoles(tx, h.ID, roleCause{machine: true})
 }
 
-// FollowFacts changes the roles of hosts that have reported their facts, each in a transaction of its own. Errors are those of the store.
-func FollowFacts(ctx context.Context, store state.Updater, view *state.View, orgID string, hostIDs []string) (err error) {
+// FollowFacts changes the roles of hosts that have reported their facts, each in a transaction of its own. Errors are
+// those of the store.
+func FollowFacts(
+	ctx context.Context, store state.Updater, view *state.View, orgID string, hostIDs []string,
+) (err error) {
 	p := newMembershipPlanner(view, orgID)
 	for _, id := range hostIDs {
 		h, ok := state.Get[model.HostRow](view, id)
@@ -313,7 +335,9 @@ func FollowFacts(ctx context.Context, store state.Updater, view *state.View, org
 			continue
 		}
 		if old, next := p.next(h, roleCause{machine: true}); !reflect.DeepEqual(old, next) {
-			err = errors.Join(err, store.Update(ctx, func(tx *state.Tx) error { return assignRoles(tx, id, roleCause{machine: true}) }))
+			err = errors.Join(err, store.Update(ctx, func(tx *state.Tx) error {
+				return assignRoles(tx, id, roleCause{machine: true})
+			}))
 		}
 	}
 	return err

@@ -80,13 +80,16 @@ func TestApplicationsAndTheirParts(t *testing.T) {
 		}
 		return err
 	})
-	if text, err := orchestrate.FileContent(w.DB.Local(), w.Org, appID, "c"); err != nil || string(text) != "${_host.name}" {
+	if text, err := orchestrate.FileContent(w.DB.Local(), w.Org, appID, "c"); err != nil ||
+		string(text) != "${_host.name}" {
 		t.Errorf("content %q %v", text, err)
 	}
 	if text, err := orchestrate.FileContent(w.DB.Local(), w.Org, appID, "b"); err != nil || len(text) != 0 {
 		t.Errorf("a file without content: %q %v", text, err)
 	}
-	w.Refused(model.Conflict, "handler 1", func(tx *state.Tx) error { return orchestrate.DeleteFile(tx, w.Org, appID, "c") })
+	w.Refused(model.Conflict, "handler 1", func(tx *state.Tx) error {
+		return orchestrate.DeleteFile(tx, w.Org, appID, "c")
+	})
 	w.Refused(model.Conflict, "already", func(tx *state.Tx) error {
 		_, err := orchestrate.CreateFile(tx, w.Org, appID, model.File{Name: "b", Path: "/z"})
 		return err
@@ -115,7 +118,9 @@ func TestApplicationsAndTheirParts(t *testing.T) {
 	})
 	w.Do(func(tx *state.Tx) error { return orchestrate.LockApplication(tx, w.Org, appID, false) })
 	w.Host("h1", "full")
-	w.Refused(model.Conflict, "installed on 1 host", func(tx *state.Tx) error { return orchestrate.DeleteApplication(tx, w.Org, appID) })
+	w.Refused(model.Conflict, "installed on 1 host", func(tx *state.Tx) error {
+		return orchestrate.DeleteApplication(tx, w.Org, appID)
+	})
 	w.Do(func(tx *state.Tx) error { return orchestrate.DeleteApplication(tx, w.Org, clone) })
 }
 
@@ -187,31 +192,48 @@ func TestObjectsOfOtherOrganizationsAreNotFound(t *testing.T) {
 		return err
 	})
 	for name, fn := range map[string]func(tx *state.Tx) error{
-		"host":        func(tx *state.Tx) error { _, err := lookup.ByID[model.HostRow](tx, other, h); return err },
-		"host name":   func(tx *state.Tx) error { _, err := lookup.HostByName(tx, other, w.Env, "h1"); return err },
+		"host": func(tx *state.Tx) error {
+			_, err := lookup.ByID[model.HostRow](tx, other, h)
+			return err
+		},
+		"host name": func(tx *state.Tx) error {
+			_, err := lookup.HostByName(tx, other, w.Env, "h1")
+			return err
+		},
 		"environment": func(tx *state.Tx) error { return orchestrate.DeleteEnvironment(tx, other, w.Env) },
 		"application": func(tx *state.Tx) error { return orchestrate.DeleteApplication(tx, other, appID) },
-		"file":        func(tx *state.Tx) error { _, err := orchestrate.FileContent(tx, other, appID, "conf"); return err },
+		"file": func(tx *state.Tx) error {
+			_, err := orchestrate.FileContent(tx, other, appID, "conf")
+			return err
+		},
 		"changes": func(tx *state.Tx) error {
 			_, err := orchestrate.Changes(tx, other, h, orchestrate.ChangeFilter{Processed: true}, plan.SeeAll)
 			return err
 		},
 		"compliance": func(tx *state.Tx) error { return agents.DeleteComplianceErrors(tx, other, h) },
 		"instance":   func(tx *state.Tx) error { return orchestrate.DeleteInstance(tx, other, h) },
-		"resolve":    func(tx *state.Tx) error { _, err := plan.Resolve(tx, other, h, appID); return err },
+		"resolve": func(tx *state.Tx) error {
+			_, err := plan.Resolve(tx, other, h, appID)
+			return err
+		},
 		"install": func(tx *state.Tx) error {
 			_, err := orchestrate.InstallApplication(tx, other, h, model.ApplicationContext{Application: "web"})
 			return err
 		},
 		"setting": func(tx *state.Tx) error {
-			_, err := orchestrate.CreateSetting(tx, model.Owner{Level: model.LevelHost, OrgID: other, ID: h}, model.Setting{Key: "k"}, orchestrate.Trigger{})
+			_, err := orchestrate.CreateSetting(tx, model.Owner{Level: model.LevelHost, OrgID: other, ID: h},
+				model.Setting{Key: "k"}, orchestrate.Trigger{})
 			return err
 		},
 		"group": func(tx *state.Tx) error {
-			_, err := account.UpdateGroup(tx, model.Owner{Level: model.LevelOrganization, OrgID: other, ID: w.Org}, "admin", []byte(`{"users":[]}`), true)
+			_, err := account.UpdateGroup(tx, model.Owner{Level: model.LevelOrganization, OrgID: other, ID: w.Org},
+				"admin", []byte(`{"users":[]}`), true)
 			return err
 		},
-		"adopt": func(tx *state.Tx) error { _, err := orchestrate.AdoptHost(tx, other, w.Env, "h1"); return err },
+		"adopt": func(tx *state.Tx) error {
+			_, err := orchestrate.AdoptHost(tx, other, w.Env, "h1")
+			return err
+		},
 	} {
 		t.Run(name, func(t *testing.T) { w.Refused(model.NotFound, "not found", fn) })
 	}
@@ -226,7 +248,11 @@ func TestCloneIsIndependent(t *testing.T) {
 	appID := w.App(rulestest.WebApp)
 	w.Content(appID, "conf", "first")
 	h := w.Host("h1", "web")
-	w.Set(w.Context(h, "web"), model.Setting{Key: "port", Value: rulestest.Value("7"), Schema: rulestest.Value(`{"secret":true}`)})
+	w.Set(w.Context(h, "web"), model.Setting{
+		Key:    "port",
+		Value:  rulestest.Value("7"),
+		Schema: rulestest.Value(`{"secret":true}`),
+	})
 	w.Finish(h)
 	var hostClone, appClone string
 	w.Do(func(tx *state.Tx) error {

@@ -10,8 +10,8 @@ import (
 	"github.com/muster-hq/muster/fsm/state"
 )
 
-// CreateOrchestration creates an orchestration. Errors: NotFound (the organization), Invalid (also if it names missing objects),
-// Conflict (the name is taken).
+// CreateOrchestration creates an orchestration. Errors: NotFound (the organization), Invalid (also if it names missing
+// objects), Conflict (the name is taken).
 func CreateOrchestration(tx *state.Tx, orgID string, doc model.Orchestration) (*model.OrchestrationRow, error) {
 	if _, err := lookup.OrganizationByID(tx, orgID); err != nil {
 		return nil, err
@@ -66,10 +66,13 @@ func renameInJobs(tx *state.Tx, orgID, collection, was, is string) error {
 
 // hostgroupIDs resolves the host groups in a field, in the order of their positions. Error: Invalid.
 func hostgroupIDs(r state.Reader, orgID, field string, groups []model.OrderedHostgroup) (ids []string, err error) {
-	for _, g := range slices.SortedStableFunc(slices.Values(groups), func(a, b model.OrderedHostgroup) int { return cmp.Compare(a.Position, b.Position) }) {
+	for _, g := range slices.SortedStableFunc(slices.Values(groups), func(a, b model.OrderedHostgroup) int {
+		return cmp.Compare(a.Position, b.Position)
+	}) {
 		row, err := lookup.ByName[model.HostgroupRow](r, orgID, g.Hostgroup.Name)
 		if err != nil {
-			return nil, model.Errorf(model.Invalid, "%s names %q, which does not exist: create the host group first", field, g.Hostgroup.Name)
+			return nil, model.Errorf(model.Invalid, "%s names %q, which does not exist: create the host group first",
+				field, g.Hostgroup.Name)
 		}
 		ids = append(ids, row.ID)
 	}
@@ -84,14 +87,17 @@ func operationRow(r state.Reader, orgID string, i int, op model.Operation) (mode
 	}
 	a, err := lookup.ByName[model.ApplicationRow](r, orgID, op.Application)
 	if err != nil {
-		return none, model.Errorf(model.Invalid, "operation %d names the application %q, which does not exist: create it first", i+1, op.Application)
+		return none, model.Errorf(model.Invalid,
+			"operation %d names the application %q, which does not exist: create it first", i+1, op.Application)
 	}
 	handler := isSet(op.Handler)
 	switch {
 	case handler && a.Document.Handler(*op.Handler) == nil:
-		return none, model.Errorf(model.Invalid, "operation %d: application %q has no handler %q: correct the name", i+1, a.Name, *op.Handler)
+		return none, model.Errorf(model.Invalid, "operation %d: application %q has no handler %q: correct the name",
+			i+1, a.Name, *op.Handler)
 	case !handler && !a.Document.MayHaveService(op.ServiceAction.Name):
-		return none, model.Errorf(model.Invalid, "operation %d: application %q has no service %q: correct the name", i+1, a.Name, op.ServiceAction.Name)
+		return none, model.Errorf(model.Invalid, "operation %d: application %q has no service %q: correct the name",
+			i+1, a.Name, op.ServiceAction.Name)
 	}
 	if !handler {
 		op.Handler = nil
@@ -99,8 +105,8 @@ func operationRow(r state.Reader, orgID string, i int, op model.Operation) (mode
 	return model.OperationRow{AppID: a.ID, Handler: op.Handler, ServiceAction: op.ServiceAction}, nil
 }
 
-// UpdateOrchestration changes an orchestration except its handlers, which have their own collection. Errors: NotFound, Invalid,
-// Conflict (the name is taken).
+// UpdateOrchestration changes an orchestration except its handlers, which have their own collection. Errors: NotFound,
+// Invalid, Conflict (the name is taken).
 func UpdateOrchestration(tx *state.Tx, orgID, id string, patch []byte) (*model.OrchestrationRow, error) {
 	o, err := editOrchestration(tx, orgID, id)
 	if err != nil {
@@ -122,7 +128,8 @@ func editOrchestration(tx *state.Tx, orgID, id string) (*model.OrchestrationRow,
 	return o, nil
 }
 
-// DeleteOrchestration deletes an orchestration with its handlers. Its runs go on as rollouts. Errors: NotFound, Conflict (a pipeline names it).
+// DeleteOrchestration deletes an orchestration with its handlers. Its runs go on as rollouts. Errors: NotFound,
+// Conflict (a pipeline names it).
 func DeleteOrchestration(tx *state.Tx, orgID, id string) error {
 	o, err := editOrchestration(tx, orgID, id)
 	if err != nil {
@@ -156,7 +163,8 @@ func CloneOrchestration(tx *state.Tx, orgID, id, name string) (*model.Orchestrat
 
 // checkNotOrchestrated returns Conflict, with a list, if orchestrations or pipelines name the object.
 func checkNotOrchestrated(r state.Reader, id, kind, name string) error {
-	using := lookup.SortedByName(state.List[model.OrchestrationRow](r, model.Naming(id)), func(o *model.OrchestrationRow) string { return o.Name })
+	using := lookup.SortedByName(state.List[model.OrchestrationRow](r, model.Naming(id)),
+		func(o *model.OrchestrationRow) string { return o.Name })
 	if len(using) == 0 {
 		return checkNotInPipeline(r, id, kind, name)
 	}
@@ -167,8 +175,8 @@ func checkNotOrchestrated(r state.Reader, id, kind, name string) error {
 	return e
 }
 
-// PutOrchestrationHandler changes the handler of a name, or creates one if name is "". Errors: NotFound, Invalid, Conflict (the
-// name is taken).
+// PutOrchestrationHandler changes the handler of a name, or creates one if name is "". Errors: NotFound, Invalid,
+// Conflict (the name is taken).
 func PutOrchestrationHandler(tx *state.Tx, orgID, id, name string, patch []byte) (model.OrchestrationHandler, error) {
 	none := model.OrchestrationHandler{}
 	o, err := editOrchestration(tx, orgID, id)

@@ -10,10 +10,12 @@ import (
 	"github.com/muster-hq/muster/fsm/state"
 )
 
-// CreateOrganization creates an organization with its settings and its signing key. The user creatorID joins the admin group; ""
-// is nobody. With populated it gets an example environment, platform, distribution and application. Errors: Invalid, Conflict
-// (the name is taken).
-func CreateOrganization(tx *state.Tx, doc model.Organization, creatorID string, populated bool) (*model.OrganizationRow, error) {
+// CreateOrganization creates an organization with its settings and its signing key. The user creatorID joins the admin
+// group; "" is nobody. With populated it gets an example environment, platform, distribution and application. Errors:
+// Invalid, Conflict (the name is taken).
+func CreateOrganization(
+	tx *state.Tx, doc model.Organization, creatorID string, populated bool,
+) (*model.OrganizationRow, error) {
 	if err := checkOrganizationName(tx, doc.Name); err != nil {
 		return nil, err
 	}
@@ -21,8 +23,15 @@ func CreateOrganization(tx *state.Tx, doc model.Organization, creatorID string, 
 		return nil, err
 	}
 	o := &model.OrganizationRow{
-		ID: model.NewID(), Version: 1, Name: doc.Name, Description: doc.Description,
-		AccessKey: model.NewSecret(), SecretKey: model.NewSecret(), Created: tx.Now(), Waves: doc.Waves, DriftRule: doc.DriftRule,
+		ID:          model.NewID(),
+		Version:     1,
+		Name:        doc.Name,
+		Description: doc.Description,
+		AccessKey:   model.NewSecret(),
+		SecretKey:   model.NewSecret(),
+		Created:     tx.Now(),
+		Waves:       doc.Waves,
+		DriftRule:   doc.DriftRule,
 	}
 	if err := state.Put(tx, o); err != nil {
 		return nil, err
@@ -58,7 +67,8 @@ func mergeDriftRule(old model.DriftRule, patch []byte) (model.DriftRule, error) 
 	return rule, cmp.Or(err, rule.CheckDrift())
 }
 
-// checkOrganizationName checks the name of a new or renamed organization. Errors: Invalid, Conflict (the name is taken).
+// checkOrganizationName checks the name of a new or renamed organization. Errors: Invalid, Conflict (the name is
+// taken).
 func checkOrganizationName(r state.Reader, name string) error {
 	if err := model.CheckName("organization", name); err != nil {
 		return err
@@ -120,7 +130,8 @@ func ResetAccess(tx *state.Tx, orgID string) (model.Access, error) {
 	return model.Access{AccessKey: o.AccessKey, SecretKey: o.SecretKey}, state.Put(tx, o)
 }
 
-// DeleteOrganization deletes an organization with everything in it in one transaction. Errors: NotFound, Conflict (a host has an instance).
+// DeleteOrganization deletes an organization with everything in it in one transaction. Errors: NotFound, Conflict (a
+// host has an instance).
 func DeleteOrganization(tx *state.Tx, orgID string) error {
 	o, err := lookup.OrganizationByID(tx, orgID)
 	if err != nil {
@@ -144,7 +155,13 @@ func CreateEnvironment(tx *state.Tx, orgID string, doc model.Environment) (*mode
 	if err := cmp.Or(checkDefaultWaves(doc.Waves), doc.Gates.Validate(), doc.CheckDrift()); err != nil {
 		return nil, err
 	}
-	e := &model.EnvironmentRow{Object: model.NewObject(orgID, orgID, doc.Name), Description: doc.Description, Waves: doc.Waves, Gates: doc.Gates, DriftRule: doc.DriftRule}
+	e := &model.EnvironmentRow{
+		Object:      model.NewObject(orgID, orgID, doc.Name),
+		Description: doc.Description,
+		Waves:       doc.Waves,
+		Gates:       doc.Gates,
+		DriftRule:   doc.DriftRule,
+	}
 	return e, createLinked(tx, e, doc.Settings)
 }
 
@@ -199,8 +216,8 @@ func UpdateEnvironment(tx *state.Tx, orgID, envID string, patch []byte) (*model.
 	return e, hostVariableChanged(tx, lookup.OwnerOf(e))
 }
 
-// DeleteEnvironment deletes an environment with its hosts in one transaction. Errors: NotFound, Conflict (InUseError: hosts with
-// an instance).
+// DeleteEnvironment deletes an environment with its hosts in one transaction. Errors: NotFound, Conflict (InUseError:
+// hosts with an instance).
 func DeleteEnvironment(tx *state.Tx, orgID, envID string) error {
 	e, err := lookup.EnvironmentByID(tx, orgID, envID)
 	if err != nil {
@@ -212,15 +229,20 @@ func DeleteEnvironment(tx *state.Tx, orgID, envID string) error {
 	return deleteLinked(tx, e)
 }
 
-// CloneEnvironment copies an environment and its hosts, which are DEFINED (contract section 4.1). Errors: NotFound, Invalid, Conflict.
+// CloneEnvironment copies an environment and its hosts, which are DEFINED (contract section 4.1). Errors: NotFound,
+// Invalid, Conflict.
 func CloneEnvironment(tx *state.Tx, orgID, envID, name string) (*model.EnvironmentRow, error) {
 	from, err := lookup.EnvironmentByID(tx, orgID, envID)
 	if err != nil {
 		return nil, err
 	}
 	to, err := CreateEnvironment(tx, orgID, model.Environment{
-		Name: name, Description: from.Description, Waves: from.Waves, Gates: from.Gates, DriftRule: from.DriftRule,
-		Settings: lookup.OwnSettings(tx, lookup.OwnerOf(from)),
+		Name:        name,
+		Description: from.Description,
+		Waves:       from.Waves,
+		Gates:       from.Gates,
+		DriftRule:   from.DriftRule,
+		Settings:    lookup.OwnSettings(tx, lookup.OwnerOf(from)),
 	})
 	if err != nil {
 		return nil, err

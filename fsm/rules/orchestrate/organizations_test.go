@@ -23,7 +23,8 @@ func TestOrganizationKeepsAnAdministrator(t *testing.T) {
 	})
 	update := func(patch string) func(tx *state.Tx) error {
 		return func(tx *state.Tx) error {
-			_, err := account.UpdateGroup(tx, model.Owner{Level: model.LevelOrganization, OrgID: w.Org, ID: w.Org}, "admin", []byte(patch), true)
+			_, err := account.UpdateGroup(tx, model.Owner{Level: model.LevelOrganization, OrgID: w.Org, ID: w.Org},
+				"admin", []byte(patch), true)
 			return err
 		}
 	}
@@ -50,7 +51,8 @@ func TestCreatorBecomesAdmin(t *testing.T) {
 		if got := account.Memberships(tx, u.ID); !slices.Equal(got, want) {
 			t.Errorf("memberships %+v", got)
 		}
-		if doc := document.Organization(tx, o, lookup.Show{}); len(doc.Environments) != 0 || len(doc.Groups) != 6 || doc.Access.SecretKey == "" {
+		if doc := document.Organization(tx, o, lookup.Show{}); len(doc.Environments) != 0 ||
+			len(doc.Groups) != 6 || doc.Access.SecretKey == "" {
 			t.Errorf("document %+v", doc)
 		}
 		return nil
@@ -83,8 +85,12 @@ func TestOrganizations(t *testing.T) {
 		t.Errorf("by access key: %v", err)
 	}
 	h := w.Host("h1")
-	w.Refused(model.Conflict, "1 host(s)", func(tx *state.Tx) error { return orchestrate.DeleteEnvironment(tx, w.Org, w.Env) })
-	w.Refused(model.Conflict, "with a machine", func(tx *state.Tx) error { return orchestrate.DeleteOrganization(tx, w.Org) })
+	w.Refused(model.Conflict, "1 host(s)", func(tx *state.Tx) error {
+		return orchestrate.DeleteEnvironment(tx, w.Org, w.Env)
+	})
+	w.Refused(model.Conflict, "with a machine", func(tx *state.Tx) error {
+		return orchestrate.DeleteOrganization(tx, w.Org)
+	})
 	w.Do(func(tx *state.Tx) error { return orchestrate.DeleteInstance(tx, w.Org, h) })
 	w.Do(func(tx *state.Tx) error { return orchestrate.DeleteOrganization(tx, w.Org) })
 	if n := len(lookup.Organizations(w.DB.Local())); n != 0 {
@@ -106,8 +112,12 @@ func TestLinksOfAClonePointIntoTheClone(t *testing.T) {
 	var host string
 	w.Do(func(tx *state.Tx) error {
 		platform := "Demo Platform"
-		h, err := orchestrate.CreateHost(tx, w.Org, w.Env, model.Host{Name: "h", Applications: []string{"web"}, Platform: &platform,
-			Settings: []model.Setting{link("up", at+"settings/db"), link("own", at+"hosts/h/settings/up")}})
+		h, err := orchestrate.CreateHost(tx, w.Org, w.Env, model.Host{
+			Name:         "h",
+			Applications: []string{"web"},
+			Platform:     &platform,
+			Settings:     []model.Setting{link("up", at+"settings/db"), link("own", at+"hosts/h/settings/up")},
+		})
 		if err != nil {
 			return err
 		}
@@ -116,7 +126,11 @@ func TestLinksOfAClonePointIntoTheClone(t *testing.T) {
 	})
 	w.Set(w.Context(host, "web"), link("ctx", at+"hosts/h/applications/web/settings/other"))
 	w.Do(func(tx *state.Tx) error {
-		_, err := orchestrate.CreatePlatform(tx, w.Org, model.Platform{Name: "p", Driver: model.Driver{ClassName: "x.FreeDriver"}, Settings: []model.Setting{link("zone", "organizations/Demo/platforms/p/settings/region")}})
+		_, err := orchestrate.CreatePlatform(tx, w.Org, model.Platform{
+			Name:     "p",
+			Driver:   model.Driver{ClassName: "x.FreeDriver"},
+			Settings: []model.Setting{link("zone", "organizations/Demo/platforms/p/settings/region")},
+		})
 		return err
 	})
 	links := func(clone func(tx *state.Tx) error) map[string]string {
@@ -136,12 +150,24 @@ func TestLinksOfAClonePointIntoTheClone(t *testing.T) {
 		return err
 	})
 	to := "organizations/Demo/environments/Staging/"
-	if want := map[string]string{"db": to + "hosts/h/settings/password", "out": "organizations/Demo/settings/x", "up": to + "settings/db",
-		"own": to + "hosts/h/settings/up", "ctx": to + "hosts/h/applications/web/settings/other"}; !maps.Equal(got, want) {
+	if want := map[string]string{
+		"db":  to + "hosts/h/settings/password",
+		"out": "organizations/Demo/settings/x",
+		"up":  to + "settings/db",
+		"own": to + "hosts/h/settings/up",
+		"ctx": to + "hosts/h/applications/web/settings/other",
+	}; !maps.Equal(got, want) {
 		t.Errorf("environment: %v, want %v", got, want)
 	}
-	got = links(func(tx *state.Tx) error { _, err := orchestrate.CloneHost(tx, w.Org, host); return err })
-	if want := map[string]string{"up": at + "settings/db", "own": at + "hosts/h-clone/settings/up", "ctx": at + "hosts/h-clone/applications/web/settings/other"}; !maps.Equal(got, want) {
+	got = links(func(tx *state.Tx) error {
+		_, err := orchestrate.CloneHost(tx, w.Org, host)
+		return err
+	})
+	if want := map[string]string{
+		"up":  at + "settings/db",
+		"own": at + "hosts/h-clone/settings/up",
+		"ctx": at + "hosts/h-clone/applications/web/settings/other",
+	}; !maps.Equal(got, want) {
 		t.Errorf("host: %v, want %v", got, want)
 	}
 	got = links(func(tx *state.Tx) error {

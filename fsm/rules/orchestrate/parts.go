@@ -9,7 +9,8 @@ import (
 	"github.com/muster-hq/muster/internal/jsonschema"
 )
 
-// storeInlineContents moves the contents in the document of an application to where uploads are. They must have been validated.
+// storeInlineContents moves the contents in the document of an application to where uploads are. They must have been
+// validated.
 func storeInlineContents(tx *state.Tx, a *model.ApplicationRow) (err error) {
 	for i := range a.Document.Files {
 		f := &a.Document.Files[i]
@@ -29,8 +30,8 @@ func storeInlineContents(tx *state.Tx, a *model.ApplicationRow) (err error) {
 	return nil
 }
 
-// carryParts prepares the files and parameters of doc to replace those of an application: it counts their versions, puts back masked
-// defaults, and checks what changed. Error: Invalid.
+// carryParts prepares the files and parameters of doc to replace those of an application: it counts their versions,
+// puts back masked defaults, and checks what changed. Error: Invalid.
 func carryParts(tx *state.Tx, a *model.ApplicationRow, doc *model.Application) error {
 	old := map[string]model.File{}
 	for _, f := range a.Document.Files {

@@ -22,16 +22,24 @@ func TestParameters(t *testing.T) {
 	appID := w.App(rulestest.WebApp)
 	h := w.Host("h1", "web")
 	w.Do(func(tx *state.Tx) error {
-		p, err := orchestrate.CreateParameter(tx, w.Org, appID, model.Parameter{UUID: "theirs", Version: 9, Name: "Mail Host", Key: "mail", Value: rulestest.Value(`"m"`)})
+		p, err := orchestrate.CreateParameter(tx, w.Org, appID, model.Parameter{
+			UUID:    "theirs",
+			Version: 9,
+			Name:    "Mail Host",
+			Key:     "mail",
+			Value:   rulestest.Value(`"m"`),
+		})
 		if p.Version != 1 || p.UUID == "theirs" || p.UUID == "" {
 			t.Errorf("got %+v", p)
 		}
 		return err
 	})
-	if p, err := document.Parameter(w.DB.Local(), w.Org, appID, "Mail Host", lookup.Show{}); err != nil || p.Key != "mail" {
+	if p, err := document.Parameter(w.DB.Local(), w.Org, appID, "Mail Host", lookup.Show{}); err != nil ||
+		p.Key != "mail" {
 		t.Errorf("by name: %+v %v", p, err)
 	}
-	if _, err := document.Parameter(w.DB.Local(), w.Org, appID, "mail", lookup.Show{}); model.CodeOf(err) != model.NotFound {
+	if _, err := document.Parameter(w.DB.Local(), w.Org, appID, "mail",
+		lookup.Show{}); model.CodeOf(err) != model.NotFound {
 		t.Errorf("by key: %v", err)
 	}
 	w.Refused(model.Conflict, "already", func(tx *state.Tx) error {
@@ -104,7 +112,8 @@ func TestFilesAndPicture(t *testing.T) {
 	}
 	w.Content(appID, "conf", "##port## ${port}")
 	w.Do(func(tx *state.Tx) error {
-		_, err := orchestrate.UpdateFile(tx, w.Org, appID, "conf", []byte(`{"template":{"name":"conf","delimiter":{"start":"##","end":"##"}}}`))
+		_, err := orchestrate.UpdateFile(tx, w.Org, appID, "conf",
+			[]byte(`{"template":{"name":"conf","delimiter":{"start":"##","end":"##"}}}`))
 		return err
 	})
 	if got := w.Rendered(h, "web", "conf"); got != "80 ${port}" {
@@ -126,7 +135,10 @@ func TestReferencesFollowRenames(t *testing.T) {
 	h1 := w.Host("h1", "web")
 	h2 := w.Host("h2", "web")
 	w.Set(w.Context(h2, "web"), model.Setting{Key: "port", Value: rulestest.Value("1234")})
-	w.Set(w.Owner(model.LevelHost, h1), model.Setting{Key: "port", Link: "organizations/Demo/environments/Default/hosts/h2/applications/web/settings/port"})
+	w.Set(w.Owner(model.LevelHost, h1), model.Setting{
+		Key:  "port",
+		Link: "organizations/Demo/environments/Default/hosts/h2/applications/web/settings/port",
+	})
 	check := func(app string) {
 		t.Helper()
 		o, err := plan.Origin(w.DB.Local(), w.Org, h1, app, "port")
@@ -176,7 +188,8 @@ func TestUpdateSettingKeepsWhatIsAbsent(t *testing.T) {
 	o := w.Owner(model.LevelOrganization, w.Org)
 	w.Set(o, model.Setting{Key: "k", Value: rulestest.Value("1"), Schema: rulestest.Value(`{"secret":true}`)})
 	w.Do(func(tx *state.Tx) error {
-		s, err := orchestrate.UpdateSetting(tx, o, "k", []byte(`{"link":"organizations/Demo/settings/other"}`), orchestrate.Trigger{})
+		s, err := orchestrate.UpdateSetting(tx, o, "k",
+			[]byte(`{"link":"organizations/Demo/settings/other"}`), orchestrate.Trigger{})
 		if s.Version != 2 || string(s.Value) != "1" || s.Link == "" || string(s.Schema) != `{"secret":true}` {
 			t.Errorf("got %+v", s)
 		}
@@ -250,7 +263,8 @@ func TestChangeNumbersOfConcurrentCommits(t *testing.T) {
 	h := w.Host("h1", "full")
 	set := func(key string) func(tx *state.Tx) error {
 		return func(tx *state.Tx) error {
-			_, err := orchestrate.CreateSetting(tx, w.Owner(model.LevelHost, h), model.Setting{Key: key, Value: rulestest.Value("1")}, orchestrate.Trigger{Handlers: true})
+			_, err := orchestrate.CreateSetting(tx, w.Owner(model.LevelHost, h),
+				model.Setting{Key: key, Value: rulestest.Value("1")}, orchestrate.Trigger{Handlers: true})
 			return err
 		}
 	}
@@ -264,7 +278,8 @@ func TestChangeNumbersOfConcurrentCommits(t *testing.T) {
 		return err
 	})
 	open := w.Open(h)
-	if len(open) != 2 || open[0].OrderNum != 1 || open[1].OrderNum != 2 || !strings.Contains(open[0].Description, "y changed") {
+	if len(open) != 2 || open[0].OrderNum != 1 || open[1].OrderNum != 2 ||
+		!strings.Contains(open[0].Description, "y changed") {
 		t.Errorf("changes %+v", open)
 	}
 }

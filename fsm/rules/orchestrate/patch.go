@@ -20,8 +20,8 @@ type Patching struct {
 	Reboot   *patch.Reboot // nil: never
 }
 
-// Patch queues the updates of a host. It returns nil if there is nothing to do. Error: Conflict (the host has no agent, its updates are
-// unknown, its machine does not allow patching, or is locked against the reboot).
+// Patch queues the updates of a host. It returns nil if there is nothing to do. Error: Conflict (the host has no agent,
+// its updates are unknown, its machine does not allow patching, or is locked against the reboot).
 func Patch(tx *state.Tx, h *model.HostRow, p Patching) (*model.Change, error) {
 	if err := checkPatchable(tx, h, p.Reboot != nil); err != nil {
 		return nil, err
@@ -60,7 +60,8 @@ func Patch(tx *state.Tx, h *model.HostRow, p Patching) (*model.Change, error) {
 	return QueueChange(tx, h.ID, d)
 }
 
-// Reboot queues a reboot by the agent. Error: Conflict (the host has no agent, or its machine is locked or does not allow it).
+// Reboot queues a reboot by the agent. Error: Conflict (the host has no agent, or its machine is locked or does not
+// allow it).
 func Reboot(tx *state.Tx, h *model.HostRow, r patch.Reboot) (*model.Change, error) {
 	if err := checkPatchable(tx, h, true); err != nil {
 		return nil, err
@@ -82,7 +83,14 @@ func checkPatchable(tx *state.Tx, h *model.HostRow, reboots bool) error {
 }
 
 func patchTask(description, resource, verb string, args any) model.Task {
-	return model.Task{Description: description, Status: model.TaskPending, Collection: patch.Collection, Resource: resource, Verb: verb, Args: model.ToJSON(args)}
+	return model.Task{
+		Description: description,
+		Status:      model.TaskPending,
+		Collection:  patch.Collection,
+		Resource:    resource,
+		Verb:        verb,
+		Args:        model.ToJSON(args),
+	}
 }
 
 func rebootTask(resource string, r patch.Reboot) model.Task {

@@ -15,8 +15,8 @@ const (
 	maxPauseReason = 200 // bytes
 )
 
-// PauseHost begins or extends the maintenance window of a host. length is like "2h" or "7d". A change that the agent has already continues.
-// Errors: NotFound, Invalid, Conflict (it has a longer one).
+// PauseHost begins or extends the maintenance window of a host. length is like "2h" or "7d". A change that the agent
+// has already continues. Errors: NotFound, Invalid, Conflict (it has a longer one).
 func PauseHost(tx *state.Tx, orgID, hostID, length, reason string) error {
 	d := model.ParseDuration(length)
 	if d < time.Second || d > maxPause {
@@ -40,10 +40,13 @@ func setPause(tx *state.Tx, orgID, hostID string, p *model.Pause, line string) e
 		return err
 	}
 	if p == nil && found.Pause == nil {
-		return model.Errorf(model.Conflict, "host %q is in no maintenance window; a paused machine continues with: muster machine resume %s", found.Name, found.Name)
+		return model.Errorf(model.Conflict,
+			"host %q is in no maintenance window; a paused machine continues with: muster machine resume %s",
+			found.Name, found.Name)
 	}
 	if p != nil && found.Pause != nil && p.Until.Before(found.Pause.Until) {
-		return model.Errorf(model.Conflict, "host %q has a longer maintenance window (%s): to shorten it, end it first with muster host resume %s",
+		return model.Errorf(model.Conflict,
+			"host %q has a longer maintenance window (%s): to shorten it, end it first with muster host resume %s",
 			found.Name, found.Pause, found.Name)
 	}
 	h := *found

@@ -9,8 +9,8 @@ import (
 	"github.com/muster-hq/muster/fsm/state"
 )
 
-// CreatePipeline creates a pipeline with its stages and steps. Errors: NotFound (the organization), Invalid (also if it names missing
-// objects), Conflict (the name is taken).
+// CreatePipeline creates a pipeline with its stages and steps. Errors: NotFound (the organization), Invalid (also if it
+// names missing objects), Conflict (the name is taken).
 func CreatePipeline(tx *state.Tx, orgID string, doc model.Pipeline) (*model.PipelineRow, error) {
 	if _, err := lookup.OrganizationByID(tx, orgID); err != nil {
 		return nil, err
@@ -54,14 +54,16 @@ func stepRow(r state.Reader, orgID string, step model.Step) (row model.StepRow, 
 	if step.Webhook != "" {
 		hook, err := lookup.ByName[model.WebhookRow](r, orgID, step.Webhook)
 		if err != nil {
-			return row, model.Errorf(model.Invalid, "step %q names the webhook %.80q, which does not exist: create it first", step.Name, step.Webhook)
+			return row, model.Errorf(model.Invalid, "step %q names the webhook %.80q, which does not exist: create it first",
+				step.Name, step.Webhook)
 		}
 		row.WebhookID = hook.ID
 		return row, nil
 	}
 	o, err := lookup.ByName[model.OrchestrationRow](r, orgID, step.Orchestration)
 	if err != nil {
-		return row, model.Errorf(model.Invalid, "step %q names the orchestration %.80q, which does not exist: create it first", step.Name, step.Orchestration)
+		return row, model.Errorf(model.Invalid,
+			"step %q names the orchestration %.80q, which does not exist: create it first", step.Name, step.Orchestration)
 	}
 	row.OrchestrationID = o.ID
 	row.Hostgroups, err = hostgroupIDs(r, orgID, "orderedHostGroups", step.Hostgroups)
@@ -76,7 +78,8 @@ func UpdatePipeline(tx *state.Tx, orgID, id string, patch []byte) (*model.Pipeli
 	})
 }
 
-// EditPipeline stores the document of a pipeline after edit has changed it. The errors are those of edit and of CreatePipeline.
+// EditPipeline stores the document of a pipeline after edit has changed it. The errors are those of edit and of
+// CreatePipeline.
 func EditPipeline(tx *state.Tx, orgID, id string, edit func(*model.Pipeline) error) (*model.PipelineRow, error) {
 	found, err := lookup.ByID[model.PipelineRow](tx, orgID, id)
 	if err != nil {
@@ -102,7 +105,8 @@ func ClonePipeline(tx *state.Tx, orgID, id, name string) (*model.PipelineRow, er
 	return CreatePipeline(tx, orgID, doc)
 }
 
-// DeletePipeline deletes a pipeline. Errors: NotFound, Conflict (it has an open run, which nobody could cancel afterwards).
+// DeletePipeline deletes a pipeline. Errors: NotFound, Conflict (it has an open run, which nobody could cancel
+// afterwards).
 func DeletePipeline(tx *state.Tx, orgID, id string) error {
 	p, err := lookup.ByID[model.PipelineRow](tx, orgID, id)
 	if err != nil {
@@ -119,7 +123,8 @@ func DeletePipeline(tx *state.Tx, orgID, id string) error {
 
 // checkNotInPipeline returns Conflict, with a list, if pipelines name the object.
 func checkNotInPipeline(r state.Reader, id, kind, name string) error {
-	using := lookup.SortedByName(state.List[model.PipelineRow](r, model.Naming(id)), func(p *model.PipelineRow) string { return p.Name })
+	using := lookup.SortedByName(state.List[model.PipelineRow](r, model.Naming(id)),
+		func(p *model.PipelineRow) string { return p.Name })
 	if len(using) == 0 {
 		return nil
 	}

@@ -30,8 +30,8 @@ type Store interface {
 	Update(ctx context.Context, fn func(tx *state.Tx) error) error
 }
 
-// Planner queues the changes of deferred plans in batches. Its progress is in rows, so the next leader continues it. It is not safe for
-// concurrent use.
+// Planner queues the changes of deferred plans in batches. Its progress is in rows, so the next leader continues it. It
+// is not safe for concurrent use.
 type Planner struct {
 	store Store
 	plans sync.Map           // *batches by key of the deferred plan
@@ -54,8 +54,8 @@ func HasDeferredPlans(r state.Reader) bool {
 	return len(state.Keys[model.DeferredPlan](r, model.AllDeferredPlans)) > 0
 }
 
-// Step carries out one batch of the first deferred plan of each organization, and reports whether more is left. Errors are those
-// of the store.
+// Step carries out one batch of the first deferred plan of each organization, and reports whether more is left. Errors
+// are those of the store.
 func (e *Planner) Step(ctx context.Context) (hosts int, more bool, err error) {
 	view, err := e.store.View(ctx)
 	if err != nil {
@@ -170,8 +170,10 @@ func planBatch(tx *state.Tx, p *model.DeferredPlan, hosts []string, last bool) (
 	}
 	state.Delete[model.DeferredProgress](tx, p.Key())
 	state.Delete[model.DeferredPlan](tx, p.Key())
-	line := fmt.Sprintf("plan: %s, asked by %s, is carried out for %d hosts", document.DescribeDeferred(tx.Untracked(), p).Description, p.Actor, progress.Done)
-	if role, ok := state.Get[model.RoleRow](tx, p.Owner.ID); ok && role.Deleting && len(state.Keys[model.MembershipRow](tx, model.MembersOf(role.ID))) == 0 {
+	line := fmt.Sprintf("plan: %s, asked by %s, is carried out for %d hosts",
+		document.DescribeDeferred(tx.Untracked(), p).Description, p.Actor, progress.Done)
+	if role, ok := state.Get[model.RoleRow](tx, p.Owner.ID); ok && role.Deleting &&
+		len(state.Keys[model.MembershipRow](tx, model.MembersOf(role.ID))) == 0 {
 		deleteRow(tx, role)
 	}
 	for _, id := range p.Unused {
@@ -182,10 +184,13 @@ func planBatch(tx *state.Tx, p *model.DeferredPlan, hosts []string, last bool) (
 	return done, notify.Log(tx, model.OtherLogOf(p.OrgID), "", "", line)
 }
 
-// Work carries out deferred plans until ctx ends or the store fails. wait returns when there may be some. Pauses between batches
-// let requests through. A batch with slow templates delays only its own organization.
+// Work carries out deferred plans until ctx ends or the store fails. wait returns when there may be some. Pauses
+// between batches let requests through. A batch with slow templates delays only its own organization.
 func (e *Planner) Work(ctx context.Context, wait func(ctx context.Context) error) error {
 	e.slow = &limits.Background{}
 	defer e.slow.Wait()
-	return workLoop(ctx, func(ctx context.Context) (bool, error) { _, more, err := e.Step(ctx); return more, err }, wait)
+	return workLoop(ctx, func(ctx context.Context) (bool, error) {
+		_, more, err := e.Step(ctx)
+		return more, err
+	}, wait)
 }

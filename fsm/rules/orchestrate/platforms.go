@@ -6,8 +6,8 @@ import (
 	"github.com/muster-hq/muster/fsm/state"
 )
 
-// CreatePlatform creates a platform with its settings, files and parameters. It may name a driver that this server does not have. Errors:
-// NotFound (the organization), Invalid (one message per mistake), Conflict (the name is taken).
+// CreatePlatform creates a platform with its settings, files and parameters. It may name a driver that this server does
+// not have. Errors: NotFound (the organization), Invalid (one message per mistake), Conflict (the name is taken).
 func CreatePlatform(tx *state.Tx, orgID string, doc model.Platform) (*model.PlatformRow, error) {
 	doc, err := cloneOf(doc)
 	if err != nil {
@@ -23,8 +23,8 @@ func CreatePlatform(tx *state.Tx, orgID string, doc model.Platform) (*model.Plat
 	return p, createLinked(tx, p, settings)
 }
 
-// UpdatePlatform changes a platform except its settings, files and parameters, which have their own collections (contract section
-// 1.6). Errors: NotFound, Invalid, Conflict (the name is taken, or machines need the driver).
+// UpdatePlatform changes a platform except its settings, files and parameters, which have their own collections
+// (contract section 1.6). Errors: NotFound, Invalid, Conflict (the name is taken, or machines need the driver).
 func UpdatePlatform(tx *state.Tx, orgID, id string, patch []byte) (*model.PlatformRow, error) {
 	if _, err := lookup.ByID[model.PlatformRow](tx, orgID, id); err != nil {
 		return nil, err
@@ -34,7 +34,8 @@ func UpdatePlatform(tx *state.Tx, orgID, id string, patch []byte) (*model.Platfo
 		class := p.Document.Driver.ClassName
 		p.Document, err = model.Merge(p.Document, patch)
 		if err == nil && p.Document.Driver.ClassName != class && HasMachines(tx.Untracked(), p) {
-			err = model.Errorf(model.Conflict, "platform %q has machines, which another driver could not destroy: delete or forget their instances first", p.Name)
+			err = model.Errorf(model.Conflict,
+				"platform %q has machines, which another driver could not destroy: delete or forget their instances first", p.Name)
 		}
 		p.Document.ClearServerFields()
 		p.Document.Settings = nil
@@ -52,7 +53,8 @@ func HasMachines(r state.Reader, p *model.PlatformRow) bool {
 	return false
 }
 
-// DeletePlatform deletes a platform that no host has. Errors: NotFound, Conflict (InUseError, or machines are still to be destroyed).
+// DeletePlatform deletes a platform that no host has. Errors: NotFound, Conflict (InUseError, or machines are still to
+// be destroyed).
 func DeletePlatform(tx *state.Tx, orgID, id string) error {
 	p, err := lookup.ByID[model.PlatformRow](tx, orgID, id)
 	if err != nil {
@@ -62,7 +64,8 @@ func DeletePlatform(tx *state.Tx, orgID, id string) error {
 		return err
 	}
 	if n := len(state.Keys[model.MachineWork](tx, model.MachineWorkOfPlatform(id))); n > 0 {
-		return model.Errorf(model.Conflict, "%d machine(s) of platform %q are still to be destroyed: list the organization's machines, and delete from that list those that are to be kept", n, p.Name)
+		return model.Errorf(model.Conflict, "%d machine(s) of platform %q are still to be destroyed: "+
+			"list the organization's machines, and delete from that list those that are to be kept", n, p.Name)
 	}
 	return deleteLinked(tx, p)
 }

@@ -44,10 +44,11 @@ func TestInvalidPlatformsAndDistributions(t *testing.T) {
 		_, err := orchestrate.CloneDistribution(tx, w.Org, distID, "os")
 		return err
 	})
-	w.Refused(model.Invalid, "choose one of centos, cloud-init, debian, fedora, opensuse, ubuntu, windows", func(tx *state.Tx) error {
-		_, err := orchestrate.CreateDistribution(tx, w.Org, model.Distribution{Name: "x"}, "beos")
-		return err
-	})
+	w.Refused(model.Invalid, "choose one of centos, cloud-init, debian, fedora, opensuse, ubuntu, windows",
+		func(tx *state.Tx) error {
+			_, err := orchestrate.CreateDistribution(tx, w.Org, model.Distribution{Name: "x"}, "beos")
+			return err
+		})
 	w.Do(func(tx *state.Tx) error { return orchestrate.LockDistribution(tx, w.Org, distID, true) })
 	for name, fn := range map[string]func(tx *state.Tx) error{
 		"update": func(tx *state.Tx) error {
@@ -70,7 +71,8 @@ func TestInvalidPlatformsAndDistributions(t *testing.T) {
 	})
 }
 
-// Links can lead to platforms, distributions and their contexts. Handlers run when the target changes, and links follow renames.
+// Links can lead to platforms, distributions and their contexts. Handlers run when the target changes, and links follow
+// renames.
 func TestLinksToContexts(t *testing.T) {
 	t.Parallel()
 	w := rulestest.New(t)
@@ -102,14 +104,20 @@ func TestLinksToContexts(t *testing.T) {
 			t.Errorf("%s: %s %v", link, o.Value, err)
 		}
 	}
-	w.Set(w.Owner(model.LevelHost, h), model.Setting{Key: "port", Link: "organizations/Demo/environments/Default/hosts/h1/platform/settings/only"})
+	w.Set(w.Owner(model.LevelHost, h), model.Setting{
+		Key:  "port",
+		Link: "organizations/Demo/environments/Default/hosts/h1/platform/settings/only",
+	})
 	w.Finish(h)
 	w.Set(lookup.OwnerOf(pc), model.Setting{Key: "only", Value: rulestest.Value(`"here"`)})
 	if w.Steps(h) == "" {
 		t.Error("a change behind the link set nothing off")
 	}
 	w.Finish(h)
-	w.Set(w.Owner(model.LevelHost, h), model.Setting{Key: "port", Link: "organizations/Demo/platforms/cloud/settings/zone"})
+	w.Set(w.Owner(model.LevelHost, h), model.Setting{
+		Key:  "port",
+		Link: "organizations/Demo/platforms/cloud/settings/zone",
+	})
 	w.Finish(h)
 	w.Do(func(tx *state.Tx) error {
 		_, err := orchestrate.UpdatePlatform(tx, w.Org, platID, []byte(`{"name":"sky (1)"}`))
@@ -126,7 +134,8 @@ func TestLinksToContexts(t *testing.T) {
 	w.Do(func(tx *state.Tx) error { return orchestrate.LockDistribution(tx, w.Org, distID, true) })
 }
 
-// A host has one platform and one distribution, which can be replaced while it has no machine. Clones and moves keep them.
+// A host has one platform and one distribution, which can be replaced while it has no machine. Clones and moves keep
+// them.
 func TestAttachments(t *testing.T) {
 	t.Parallel()
 	w := rulestest.New(t)
@@ -143,7 +152,10 @@ func TestAttachments(t *testing.T) {
 		t.Errorf("host %+v", doc)
 	}
 	w.Do(func(tx *state.Tx) error {
-		_, err := orchestrate.SetPlatform(tx, w.Org, h.ID, model.PlatformContext{Platform: "cloud", Settings: []model.Setting{{Key: "k", Value: rulestest.Value("1")}}})
+		_, err := orchestrate.SetPlatform(tx, w.Org, h.ID, model.PlatformContext{
+			Platform: "cloud",
+			Settings: []model.Setting{{Key: "k", Value: rulestest.Value("1")}},
+		})
 		return err
 	})
 	var clone *model.HostRow
@@ -155,23 +167,32 @@ func TestAttachments(t *testing.T) {
 	if err != nil {
 		t.Fatal(err)
 	}
-	if got := document.PlatformContext(w.DB.Local(), c, lookup.Show{}); len(got.Settings) != 1 || got.Host != "h1-clone" || got.Environment != "Default" {
+	if got := document.PlatformContext(w.DB.Local(), c, lookup.Show{}); len(got.Settings) != 1 ||
+		got.Host != "h1-clone" || got.Environment != "Default" {
 		t.Errorf("the clone's context %+v", got)
 	}
 	for what, fn := range map[string]func(tx *state.Tx) error{
 		"platform":     func(tx *state.Tx) error { return orchestrate.DeletePlatform(tx, w.Org, platID) },
 		"distribution": func(tx *state.Tx) error { return orchestrate.DeleteDistribution(tx, w.Org, distID) },
 	} {
-		w.Refused(model.Conflict, what+` "`+map[string]string{"platform": p, "distribution": d}[what]+`" is that of 2 host(s)`, fn)
+		w.Refused(model.Conflict,
+			what+` "`+map[string]string{"platform": p, "distribution": d}[what]+`" is that of 2 host(s)`, fn)
 		var used *orchestrate.InUseError
 		if err := w.Try(fn); !errors.As(err, &used) || len(used.Hosts) != 2 || used.Hosts[0].Name != "h1" {
 			t.Errorf("%s in use: %+v", what, used)
 		}
 	}
 	w.Do(func(tx *state.Tx) error { return orchestrate.DetachPlatform(tx, w.Org, clone.ID) })
-	w.Do(func(tx *state.Tx) error { _, err := orchestrate.AdoptHost(tx, w.Org, w.Env, "h1"); return err })
-	w.Refused(model.Conflict, "its platform stays", func(tx *state.Tx) error { return orchestrate.DetachPlatform(tx, w.Org, h.ID) })
-	w.Refused(model.Conflict, "its distribution stays", func(tx *state.Tx) error { return orchestrate.DetachDistribution(tx, w.Org, h.ID) })
+	w.Do(func(tx *state.Tx) error {
+		_, err := orchestrate.AdoptHost(tx, w.Org, w.Env, "h1")
+		return err
+	})
+	w.Refused(model.Conflict, "its platform stays", func(tx *state.Tx) error {
+		return orchestrate.DetachPlatform(tx, w.Org, h.ID)
+	})
+	w.Refused(model.Conflict, "its distribution stays", func(tx *state.Tx) error {
+		return orchestrate.DetachDistribution(tx, w.Org, h.ID)
+	})
 	w.Do(func(tx *state.Tx) error {
 		if err := orchestrate.DeleteInstance(tx, w.Org, h.ID); err != nil {
 			return err

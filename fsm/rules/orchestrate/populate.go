@@ -23,7 +23,11 @@ func populate(tx *state.Tx, orgID string) error {
 	if _, err := CreateEnvironment(tx, orgID, model.Environment{Name: defaultEnvironment}); err != nil {
 		return err
 	}
-	p := model.Platform{Name: demoPlatform, Description: "Existing machines: install the agent on them", Driver: model.Driver{ClassName: model.FreeDriver}}
+	p := model.Platform{
+		Name:        demoPlatform,
+		Description: "Existing machines: install the agent on them",
+		Driver:      model.Driver{ClassName: model.FreeDriver},
+	}
 	if _, err := CreatePlatform(tx, orgID, p); err != nil {
 		return err
 	}
@@ -42,20 +46,29 @@ func populate(tx *state.Tx, orgID string) error {
 func wordpress() model.Application {
 	text := json.RawMessage(`{"type":"string"}`)
 	return model.Application{
-		Name: demoApplication, Description: "A blog: Apache with WordPress, as Debian packages it",
-		Packages: []model.Package{{Name: "apache2"}, {Name: "wordpress"}},
-		Services: []model.Service{{Name: "apache2", Enabled: new(true)}},
+		Name:        demoApplication,
+		Description: "A blog: Apache with WordPress, as Debian packages it",
+		Packages:    []model.Package{{Name: "apache2"}, {Name: "wordpress"}},
+		Services:    []model.Service{{Name: "apache2", Enabled: new(true)}},
 		Files: []model.File{{
-			Name: demoVirtualHost, Path: demoVirtualHostPath, Owner: "root", Group: "root", Mode: "644",
+			Name:     demoVirtualHost,
+			Path:     demoVirtualHostPath,
+			Owner:    "root",
+			Group:    "root",
+			Mode:     "644",
 			Template: &model.Template{Name: demoVirtualHost, Delimiter: &model.Delimiter{Start: "${", End: "}"}},
 		}},
 		Parameters: []model.Parameter{
 			{Name: "Server name", Key: "wp_server_name", Value: json.RawMessage(`"blog.example.org"`), Schema: text},
 			{Name: "Port", Key: "wp_port", Value: json.RawMessage(`80`), Schema: json.RawMessage(`{"type":"integer"}`)},
 		},
-		Handlers: []model.Handler{{Name: "site", On: []string{"wp_server_name", "wp_port"}, Do: []model.Action{
-			{Action: "update", Resource: "file://" + demoVirtualHost}, {Action: "restart", Resource: "service://apache2"},
-		}}},
+		Handlers: []model.Handler{{
+			Name: "site",
+			On:   []string{"wp_server_name", "wp_port"},
+			Do: []model.Action{
+				{Action: "update", Resource: "file://" + demoVirtualHost}, {Action: "restart", Resource: "service://apache2"},
+			},
+		}},
 	}
 }
 

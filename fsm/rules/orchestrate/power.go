@@ -9,9 +9,14 @@ import (
 	"github.com/muster-hq/muster/fsm/state"
 )
 
-// Power starts a power action (contract section 4.1). Errors: NotFound, Conflict (the action does not match the state, the
-// instance is locked, other work is in progress, the driver has no power actions).
-func Power(tx *state.Tx, orgID, hostID string, do model.MachineAction, driver func(class string) (DriverInfo, bool)) error {
+// Power starts a power action (contract section 4.1). Errors: NotFound, Conflict (the action does not match the state,
+// the instance is locked, other work is in progress, the driver has no power actions).
+func Power(
+	tx *state.Tx,
+	orgID, hostID string,
+	do model.MachineAction,
+	driver func(class string) (DriverInfo, bool),
+) error {
 	if do == model.ActionResume {
 		if w := bootingWork(tx, orgID, hostID, driver); w != nil {
 			return resumeBoot(tx, w)
@@ -22,7 +27,8 @@ func Power(tx *state.Tx, orgID, hostID string, do model.MachineAction, driver fu
 		return err
 	}
 	if !info.Power {
-		return model.Errorf(model.Conflict, "platform %q (%s) has no power actions: use muster host reboot, or the machine's own", p.Name, info.Name)
+		return model.Errorf(model.Conflict,
+			"platform %q (%s) has no power actions: use muster host reboot, or the machine's own", p.Name, info.Name)
 	}
 	if slices.Contains(info.Lacks, do) {
 		return model.Errorf(model.Conflict, "platform %q (%s) does not have the action %s", p.Name, info.Name, do)
@@ -36,10 +42,12 @@ func Power(tx *state.Tx, orgID, hostID string, do model.MachineAction, driver fu
 		}
 	}
 	if from := powerFrom(do); !slices.Contains(from, i.State) {
-		return model.Errorf(model.Conflict, "the machine of host %q is %s: to %s, it must be %s", h.Name, i.State, powerPhrase(do), joinStates(from))
+		return model.Errorf(model.Conflict, "the machine of host %q is %s: to %s, it must be %s",
+			h.Name, i.State, powerPhrase(do), joinStates(from))
 	}
 	w, hasWork := state.Get[model.MachineWork](tx, i.ID)
-	forcesShutdown := hasWork && (w.Do == model.ActionStop || w.Do == model.ActionReboot) && w.Step == model.StepBoot && do == model.ActionOff
+	forcesShutdown := hasWork && (w.Do == model.ActionStop || w.Do == model.ActionReboot) &&
+		w.Step == model.StepBoot && do == model.ActionOff
 	if err := checkIdle(tx, h, i); err != nil && !forcesShutdown {
 		return err
 	}
@@ -88,9 +96,11 @@ func AskedBy(tx *state.Tx) string {
 	return ", asked by " + tx.Actor()
 }
 
-// drivenMachine returns the machine of a host with its platform and driver. Errors: NotFound, Conflict (no driver made it, it is being
-// provisioned).
-func drivenMachine(tx *state.Tx, orgID, hostID string, driver func(string) (DriverInfo, bool)) (i *model.InstanceRow, h *model.HostRow, p *model.PlatformRow, info DriverInfo, err error) {
+// drivenMachine returns the machine of a host with its platform and driver. Errors: NotFound, Conflict (no driver made
+// it, it is being provisioned).
+func drivenMachine(
+	tx *state.Tx, orgID, hostID string, driver func(string) (DriverInfo, bool),
+) (i *model.InstanceRow, h *model.HostRow, p *model.PlatformRow, info DriverInfo, err error) {
 	if i, err = instanceFor(tx, orgID, hostID); err != nil {
 		return nil, nil, nil, info, err
 	}
@@ -101,11 +111,14 @@ func drivenMachine(tx *state.Tx, orgID, hostID string, driver func(string) (Driv
 	w, hasWork := state.Get[model.MachineWork](tx, i.ID)
 	switch {
 	case !ok:
-		return nil, nil, nil, info, model.Errorf(model.Conflict, "the machine of host %q was not made by a platform: use muster host reboot, or the machine's own power actions", h.Name)
+		return nil, nil, nil, info, model.Errorf(model.Conflict,
+			"the machine of host %q was not made by a platform: use muster host reboot, or the machine's own power actions",
+			h.Name)
 	case i.Gone:
 		return nil, nil, nil, info, model.Errorf(model.Conflict, "host %q: %s", h.Name, DeletedOnPlatform)
 	case i.Provisioning && hasWork && w.Provisions():
-		return nil, nil, nil, info, model.Errorf(model.Conflict, "host %q is being provisioned (step %s, since %s): wait until it is ready, or destroy its machine",
+		return nil, nil, nil, info, model.Errorf(model.Conflict,
+			"host %q is being provisioned (step %s, since %s): wait until it is ready, or destroy its machine",
 			h.Name, w.Stage, model.FormatTime(w.Begun))
 	}
 	if info, ok = driver(p.Document.Driver.ClassName); !ok {
@@ -117,7 +130,8 @@ func drivenMachine(tx *state.Tx, orgID, hostID string, driver func(string) (Driv
 // checkIdle returns Conflict while work on a machine is in progress.
 func checkIdle(tx *state.Tx, h *model.HostRow, i *model.InstanceRow) error {
 	if w, ok := state.Get[model.MachineWork](tx, i.ID); ok && w.Blocks() {
-		return model.Errorf(model.Conflict, "%s of the machine of host %q is in progress since %s, at step %s: wait for it", w.Do, h.Name, model.FormatTime(w.Begun), w.Stage)
+		return model.Errorf(model.Conflict, "%s of the machine of host %q is in progress since %s, at step %s: wait for it",
+			w.Do, h.Name, model.FormatTime(w.Begun), w.Stage)
 	}
 	return nil
 }
@@ -154,15 +168,22 @@ func joinStates(states []model.InstanceState) string {
 	return strings.Join(texts, " or ")
 }
 
-// CreateImage starts to make an image of a machine. The default name is that of the host. The errors are those of Power.
-func CreateImage(tx *state.Tx, orgID, hostID string, image model.Image, driver func(class string) (DriverInfo, bool)) error {
+// CreateImage starts to make an image of a machine. The default name is that of the host. The errors are those of
+// Power.
+func CreateImage(
+	tx *state.Tx,
+	orgID, hostID string,
+	image model.Image,
+	driver func(class string) (DriverInfo, bool),
+) error {
 	i, h, p, info, err := drivenMachine(tx, orgID, hostID, driver)
 	if err != nil {
 		return err
 	}
 	if i.Agentless {
-		return model.Errorf(model.Conflict, "Muster cannot make an image of host %q, since %s: only the agent's package deletes the identity of a copy. "+
-			"Prepare the machine yourself, for Windows with sysprep, and copy its disk on the platform", h.Name, model.NoAgent)
+		return model.Errorf(model.Conflict,
+			"Muster cannot make an image of host %q, since %s: only the agent's package deletes the identity of a copy. "+
+				"Prepare the machine yourself, for Windows with sysprep, and copy its disk on the platform", h.Name, model.NoAgent)
 	}
 	if !info.Images {
 		return model.Errorf(model.Conflict, "platform %q (%s) makes no images", p.Name, info.Name)
@@ -181,11 +202,16 @@ func CreateImage(tx *state.Tx, orgID, hostID string, image model.Image, driver f
 	if err := checkIdle(tx, h, i); err != nil {
 		return err
 	}
-	if err := i.Lock.CheckUnlocked("the instance"); err != nil && i.State != model.InstanceStopped { // the driver shuts it down
+	// The driver shuts it down.
+	if err := i.Lock.CheckUnlocked("the instance"); err != nil && i.State != model.InstanceStopped {
 		return err
 	}
 	image.ID = model.NewID() // tells a repeated call from a second request
-	return beginWork(tx, h, i, p.Document.Driver.ClassName, model.MachineWork{Do: model.ActionImage, Step: model.StepCall, Image: &image})
+	return beginWork(tx, h, i, p.Document.Driver.ClassName, model.MachineWork{
+		Do:    model.ActionImage,
+		Step:  model.StepCall,
+		Image: &image,
+	})
 }
 
 // powerPhrase returns an action as part of a sentence.

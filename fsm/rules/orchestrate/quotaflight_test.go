@@ -29,7 +29,10 @@ func TestDeferredPlanCountsItsHostsInTheQuota(t *testing.T) {
 	other := ""
 	w.Do(func(tx *state.Tx) error { // hosts without a machine do not count
 		for n := range 30 {
-			if _, err := orchestrate.CreateHost(tx, w.Org, w.Env, model.Host{Name: fmt.Sprint("defined", n), Applications: []string{"web"}}); err != nil {
+			if _, err := orchestrate.CreateHost(tx, w.Org, w.Env, model.Host{
+				Name:         fmt.Sprint("defined", n),
+				Applications: []string{"web"},
+			}); err != nil {
 				return err
 			}
 		}
@@ -39,10 +42,12 @@ func TestDeferredPlanCountsItsHostsInTheQuota(t *testing.T) {
 		}
 		return err
 	})
-	w.Do(func(tx *state.Tx) error { // and neither do those of another environment, though they make the first guess too large
+	// and neither do those of another environment, though they make the first guess too large
+	w.Do(func(tx *state.Tx) error {
 		for n := range 25 {
 			name := fmt.Sprint("elsewhere", n)
-			if _, err := orchestrate.CreateHost(tx, w.Org, other, model.Host{Name: name, Applications: []string{"web"}}); err != nil {
+			if _, err := orchestrate.CreateHost(tx, w.Org, other,
+				model.Host{Name: name, Applications: []string{"web"}}); err != nil {
 				return err
 			}
 			h, err := orchestrate.AdoptHost(tx, w.Org, other, name)
@@ -65,22 +70,27 @@ func TestDeferredPlanCountsItsHostsInTheQuota(t *testing.T) {
 	}
 	write := func(value string) func(tx *state.Tx) error {
 		return func(tx *state.Tx) error {
-			if err := orchestrate.BulkSettings(tx, env, []model.Setting{{Key: "port", Value: []byte(value)}}, true, orchestrate.Trigger{Handlers: true}); err != nil {
+			if err := orchestrate.BulkSettings(tx, env, []model.Setting{{Key: "port", Value: []byte(value)}},
+				true, orchestrate.Trigger{Handlers: true}); err != nil {
 				return err
 			}
 			return orchestrate.CheckQuota(tx)
 		}
 	}
 	quota(manyHosts - 1)
-	w.Refused(model.Forbidden, fmt.Sprintf("the organization's quota for changesInFlight is %d, it has 0 and this would add %d", manyHosts-1, manyHosts), write("1"))
+	w.Refused(model.Forbidden,
+		fmt.Sprintf("the organization's quota for changesInFlight is %d, it has 0 and this would add %d",
+			manyHosts-1, manyHosts), write("1"))
 	quota(manyHosts + 10)
 	w.Do(write("1"))
 	if n := inFlight(w); n != manyHosts {
 		t.Errorf("%d changes are in flight after the write, of %d hosts", n, manyHosts)
 	}
 	w.Refused(model.Forbidden, fmt.Sprintf("it has %d and this would add %d", manyHosts, manyHosts), write("2"))
-	w.Refused(model.Forbidden, "changesInFlight", func(tx *state.Tx) error { // the edit of the application concerns those elsewhere, too
-		if _, err := orchestrate.UpdateApplication(tx, w.Org, app, []byte(`{"packages": [{"name": "nginx"}]}`), orchestrate.Trigger{}); err != nil {
+	// The edit of the application concerns those elsewhere, too.
+	w.Refused(model.Forbidden, "changesInFlight", func(tx *state.Tx) error {
+		if _, err := orchestrate.UpdateApplication(tx, w.Org, app, []byte(`{"packages": [{"name": "nginx"}]}`),
+			orchestrate.Trigger{}); err != nil {
 			return err
 		}
 		return orchestrate.CheckQuota(tx)
@@ -100,8 +110,8 @@ func TestDeferredPlanCountsItsHostsInTheQuota(t *testing.T) {
 	w.Do(write("2"))
 }
 
-// BenchmarkLargeWrite measures a write that affects 10,000 hosts, with a quota that is far away, and with one so close that hosts
-// are counted one by one.
+// BenchmarkLargeWrite measures a write that affects 10,000 hosts, with a quota that is far away, and with one so close
+// that hosts are counted one by one.
 func BenchmarkLargeWrite(b *testing.B) {
 	db, env := fleetOf(b, 10_000)
 	for name, quota := range map[string]int{"far": 200_000, "near": 25_000} {
@@ -113,7 +123,8 @@ func BenchmarkLargeWrite(b *testing.B) {
 			}
 			for b.Loop() {
 				tx := db.Store().Begin(state.TxOptions{})
-				err := orchestrate.BulkSettings(tx, env, []model.Setting{{Key: "port", Value: []byte("8080")}}, true, orchestrate.Trigger{Handlers: true})
+				err := orchestrate.BulkSettings(tx, env, []model.Setting{{Key: "port", Value: []byte("8080")}},
+					true, orchestrate.Trigger{Handlers: true})
 				if err == nil {
 					err = orchestrate.CheckQuota(tx)
 				}

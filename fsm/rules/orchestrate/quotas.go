@@ -21,11 +21,18 @@ func QuotaOf(r state.Reader, orgID string) model.Quota {
 // DescribeQuota returns the quota of an organization and its usage.
 func DescribeQuota(r state.Reader, o *model.OrganizationRow) model.QuotaUse {
 	_, own := state.Get[model.QuotaRow](r, o.ID)
-	return model.QuotaUse{Organization: o.Name, Quota: QuotaOf(r, o.ID), Default: !own, Suspended: o.Suspended, Used: model.QuotaHas{
-		Hosts:           len(state.Keys[model.HostRow](r, model.HostsOfOrganization(o.ID))),
-		Applications:    len(state.Keys[model.ApplicationRow](r, model.ObjectsOf(o.ID))),
-		ChangesInFlight: changesInFlight(r, o.ID), Bytes: state.StoredBytes(r, o.ID),
-	}}
+	return model.QuotaUse{
+		Organization: o.Name,
+		Quota:        QuotaOf(r, o.ID),
+		Default:      !own,
+		Suspended:    o.Suspended,
+		Used: model.QuotaHas{
+			Hosts:           len(state.Keys[model.HostRow](r, model.HostsOfOrganization(o.ID))),
+			Applications:    len(state.Keys[model.ApplicationRow](r, model.ObjectsOf(o.ID))),
+			ChangesInFlight: changesInFlight(r, o.ID),
+			Bytes:           state.StoredBytes(r, o.ID),
+		},
+	}
 }
 
 // SetQuota changes the quota of an organization. It may be below the current usage. Error: Invalid.
@@ -56,8 +63,8 @@ func changesInFlight(r state.Reader, orgID string) int {
 	return n
 }
 
-// upcomingChanges returns how many hosts are still to get changes of deferred plans. A host that got them early is counted until the plan
-// reaches it.
+// upcomingChanges returns how many hosts are still to get changes of deferred plans. A host that got them early is
+// counted until the plan reaches it.
 func upcomingChanges(r state.Reader, orgID string) int {
 	n := 0
 	for _, i := range state.List[model.DeferredPlan](r, model.DeferredPlansOf(orgID)) {
@@ -70,8 +77,8 @@ func upcomingChanges(r state.Reader, orgID string) int {
 	return n
 }
 
-// affectedHosts returns how many hosts with an instance a deferred plan may affect. It counts them only if the quota may be
-// exceeded; otherwise the lengths of ranges give an upper bound.
+// affectedHosts returns how many hosts with an instance a deferred plan may affect. It counts them only if the quota
+// may be exceeded; otherwise the lengths of ranges give an upper bound.
 func affectedHosts(tx *state.Tx, p *model.DeferredPlan) int {
 	if p.Unsent {
 		return 0
@@ -83,7 +90,8 @@ func affectedHosts(tx *state.Tx, p *model.DeferredPlan) int {
 	past := tx.Before()
 	scope := plan.NewScope(past, r, p)
 	bound := min(scope.Size(), len(state.Keys[model.InstanceRow](r, model.InstancesOf(p.OrgID))))
-	if len(state.Keys[model.Change](past, model.OpenChanges))+upcomingChanges(past, p.OrgID)+bound <= QuotaOf(past, p.OrgID).ChangesInFlight {
+	if len(state.Keys[model.Change](past, model.OpenChanges))+upcomingChanges(past, p.OrgID)+
+		bound <= QuotaOf(past, p.OrgID).ChangesInFlight {
 		return bound
 	}
 	hosts := map[string]bool{}
@@ -95,8 +103,9 @@ func affectedHosts(tx *state.Tx, p *model.DeferredPlan) int {
 	return len(hosts)
 }
 
-// CheckQuota returns Forbidden if a transaction would exceed the quota of an organization. Its reads are untracked, or all writes in an
-// organization would conflict; so concurrent transactions may together exceed the quota by what they add.
+// CheckQuota returns Forbidden if a transaction would exceed the quota of an organization. Its reads are untracked, or
+// all writes in an organization would conflict; so concurrent transactions may together exceed the quota by what they
+// add.
 func CheckQuota(tx *state.Tx) error {
 	by := map[string]*made{}
 	of := func(orgID string) *made {
@@ -134,17 +143,20 @@ type made struct{ hosts, apps, changes int }
 func (m *made) within(r state.Reader, orgID string) error {
 	q := QuotaOf(r, orgID)
 	if m.hosts > 0 {
-		if err := errQuota("hosts", q.Hosts, m.hosts, len(state.Keys[model.HostRow](r, model.HostsOfOrganization(orgID)))); err != nil {
+		if err := errQuota("hosts", q.Hosts, m.hosts,
+			len(state.Keys[model.HostRow](r, model.HostsOfOrganization(orgID)))); err != nil {
 			return err
 		}
 	}
 	if m.apps > 0 {
-		if err := errQuota("applications", q.Applications, m.apps, len(state.Keys[model.ApplicationRow](r, model.ObjectsOf(orgID)))); err != nil {
+		if err := errQuota("applications", q.Applications, m.apps,
+			len(state.Keys[model.ApplicationRow](r, model.ObjectsOf(orgID)))); err != nil {
 			return err
 		}
 	}
 	// Counting the changes of all organizations is faster than counting those of one.
-	if m.changes > 0 && len(state.Keys[model.Change](r, model.OpenChanges))+upcomingChanges(r, orgID)+m.changes > q.ChangesInFlight {
+	if m.changes > 0 &&
+		len(state.Keys[model.Change](r, model.OpenChanges))+upcomingChanges(r, orgID)+m.changes > q.ChangesInFlight {
 		return errQuota("changesInFlight", q.ChangesInFlight, m.changes, changesInFlight(r, orgID))
 	}
 	return nil
@@ -154,5 +166,6 @@ func errQuota(name string, quota, more, has int) error {
 	if has+more <= quota {
 		return nil
 	}
-	return model.Errorf(model.Forbidden, "the organization's quota for %s is %d, it has %d and this would add %d: remove some, or ask an administrator of the site for more", name, quota, has, more)
+	return model.Errorf(model.Forbidden, "the organization's quota for %s is %d, it has %d and this would add %d: "+
+		"remove some, or ask an administrator of the site for more", name, quota, has, more)
 }

@@ -15,8 +15,8 @@ import (
 	"github.com/muster-hq/muster/fsm/state"
 )
 
-// TestRandomOperations checks after each operation that names are unique, that change numbers have no gaps, and that no row
-// outlives its owner.
+// TestRandomOperations checks after each operation that names are unique, that change numbers have no gaps, and that no
+// row outlives its owner.
 func TestRandomOperations(t *testing.T) {
 	t.Parallel()
 	for seed := range uint64(6) {
@@ -24,7 +24,12 @@ func TestRandomOperations(t *testing.T) {
 			w := rulestest.New(t)
 			w.App(rulestest.WebApp)
 			w.App(rulestest.FullApp)
-			r := &walker{World: w, rnd: rand.New(rand.NewPCG(seed, 1)), seen: map[string]bool{w.Org: true, w.Env: true}, next: map[string]int{}}
+			r := &walker{
+				World: w,
+				rnd:   rand.New(rand.NewPCG(seed, 1)),
+				seen:  map[string]bool{w.Org: true, w.Env: true},
+				next:  map[string]int{},
+			}
 			for range 150 {
 				r.step()
 				r.check()
@@ -61,11 +66,21 @@ func (r *walker) step() {
 	app := r.pick("web", "full")
 	verbs := []func(tx *state.Tx) error{
 		func(tx *state.Tx) error {
-			_, err := orchestrate.CreateHost(tx, r.Org, r.Env, model.Host{Name: name, Applications: []string{app}, Settings: []model.Setting{{Key: "x"}}})
+			_, err := orchestrate.CreateHost(tx, r.Org, r.Env, model.Host{
+				Name:         name,
+				Applications: []string{app},
+				Settings:     []model.Setting{{Key: "x"}},
+			})
 			return err
 		},
-		func(tx *state.Tx) error { _, err := orchestrate.AdoptHost(tx, r.Org, r.Env, name); return err },
-		func(tx *state.Tx) error { _, err := orchestrate.CloneHost(tx, r.Org, host); return err },
+		func(tx *state.Tx) error {
+			_, err := orchestrate.AdoptHost(tx, r.Org, r.Env, name)
+			return err
+		},
+		func(tx *state.Tx) error {
+			_, err := orchestrate.CloneHost(tx, r.Org, host)
+			return err
+		},
 		func(tx *state.Tx) error {
 			_, err := orchestrate.UpdateHost(tx, r.Org, host, []byte(`{"name":"`+name+`"}`))
 			return err
@@ -73,7 +88,10 @@ func (r *walker) step() {
 		func(tx *state.Tx) error { return orchestrate.DeleteHost(tx, r.Org, host) },
 		func(tx *state.Tx) error { return orchestrate.DeleteInstance(tx, r.Org, host) },
 		func(tx *state.Tx) error {
-			_, err := orchestrate.InstallApplication(tx, r.Org, host, model.ApplicationContext{Application: app, Settings: []model.Setting{{Key: "port"}}})
+			_, err := orchestrate.InstallApplication(tx, r.Org, host, model.ApplicationContext{
+				Application: app,
+				Settings:    []model.Setting{{Key: "port"}},
+			})
 			return err
 		},
 		func(tx *state.Tx) error {
@@ -81,12 +99,17 @@ func (r *walker) step() {
 		},
 		func(tx *state.Tx) error {
 			s := model.Setting{Key: r.pick("port", "x", "y"), Value: rulestest.Value(r.pick("1", "2", "3"))}
-			return orchestrate.BulkSettings(tx, r.Owner(model.LevelEnvironment, r.Env), []model.Setting{s}, true, orchestrate.Trigger{Handlers: true})
+			return orchestrate.BulkSettings(tx, r.Owner(model.LevelEnvironment, r.Env), []model.Setting{s},
+				true, orchestrate.Trigger{Handlers: true})
 		},
 		func(tx *state.Tx) error { return orchestrate.DeleteChanges(tx, r.Org, host, r.rnd.IntN(2) == 0) },
-		func(tx *state.Tx) error { _, err := orchestrate.Rebuild(tx, r.Org, host); return err },
 		func(tx *state.Tx) error {
-			return agents.PutCompliance(tx, host, model.Origin{Application: app, Type: "files", Name: name}, rulestest.Value(`{}`), rulestest.Value(`{}`))
+			_, err := orchestrate.Rebuild(tx, r.Org, host)
+			return err
+		},
+		func(tx *state.Tx) error {
+			return agents.PutCompliance(tx, host, model.Origin{Application: app, Type: "files", Name: name},
+				rulestest.Value(`{}`), rulestest.Value(`{}`))
 		},
 	}
 	err := r.DB.Update(context.Background(), verbs[r.rnd.IntN(len(verbs))])
@@ -124,8 +147,10 @@ func (r *walker) check() {
 		if alive[id] {
 			continue
 		}
-		left := len(state.Keys[model.SettingRow](view, model.SettingsOf(id))) + len(state.Keys[model.GroupRow](view, model.GroupsOf(id))) +
-			len(state.Keys[model.ContextRow](view, model.ContextsOf(id))) + len(state.Keys[model.Change](view, model.ChangesOf(id))) +
+		left := len(state.Keys[model.SettingRow](view, model.SettingsOf(id))) +
+			len(state.Keys[model.GroupRow](view, model.GroupsOf(id))) +
+			len(state.Keys[model.ContextRow](view, model.ContextsOf(id))) +
+			len(state.Keys[model.Change](view, model.ChangesOf(id))) +
 			len(state.Keys[model.ComplianceRow](view, model.ComplianceOf(id))) + len(state.Keys[model.Order](view, "host/"+id))
 		_, instance := state.Get[model.InstanceRow](view, id)
 		_, counter := state.Get[model.ChangeCounter](view, id)

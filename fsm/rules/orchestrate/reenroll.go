@@ -7,10 +7,11 @@ import (
 	"github.com/muster-hq/muster/fsm/state"
 )
 
-// Separate ends the identity that a host's machine shares with a copy of it: the keys of both are refused from now on. The machine
-// that enrolls with the given new token becomes the host's, gets the pending changes, and all its applications are installed again, since
-// it may lack changes that only the copy carried out. It may be called again with another token. Errors: NotFound (the host, the instance,
-// the token), Conflict (the machine is being provisioned, or a driver works on it).
+// Separate ends the identity that a host's machine shares with a copy of it: the keys of both are refused from now on.
+// The machine that enrolls with the given new token becomes the host's, gets the pending changes, and all its
+// applications are installed again, since it may lack changes that only the copy carried out. It may be called again
+// with another token. Errors: NotFound (the host, the instance, the token), Conflict (the machine is being provisioned,
+// or a driver works on it).
 func Separate(tx *state.Tx, orgID, hostID, tokenID string) error {
 	return withStoredToken(tx, tokenID, func(token *model.EnrollToken) error {
 		return replaceAgent(tx, orgID, hostID, token, "the machine was separated from its copy")
@@ -29,8 +30,9 @@ func withStoredToken(tx *state.Tx, tokenID string, bind func(*model.EnrollToken)
 	return state.Put(tx, token)
 }
 
-// Reenroll is like Separate for a machine that was reinstalled. Pending changes are canceled, since they assume what was on the old
-// machine, and its failures no longer count. The host keeps its processed changes, its settings and its applications.
+// Reenroll is like Separate for a machine that was reinstalled. Pending changes are canceled, since they assume what
+// was on the old machine, and its failures no longer count. The host keeps its processed changes, its settings and its
+// applications.
 func Reenroll(tx *state.Tx, orgID, hostID, tokenID string) error {
 	return withStoredToken(tx, tokenID, func(token *model.EnrollToken) error { return reenroll(tx, orgID, hostID, token) })
 }
@@ -56,14 +58,16 @@ func reenroll(tx *state.Tx, orgID, hostID string, token *model.EnrollToken) erro
 	return state.Put(tx, i)
 }
 
-// replaceAgent deletes the agent of a host, and lets only the given token enroll the next one. It changes the token, but does not store it.
+// replaceAgent deletes the agent of a host, and lets only the given token enroll the next one. It changes the token,
+// but does not store it.
 func replaceAgent(tx *state.Tx, orgID, hostID string, token *model.EnrollToken, why string) error {
 	i, err := instanceFor(tx, orgID, hostID)
 	if err != nil {
 		return err
 	}
 	if w, ok := state.Get[model.MachineWork](tx, i.ID); ok && w.Blocks() {
-		return model.Errorf(model.Conflict, "the machine is being worked on: wait until muster machine operation list does not show it")
+		return model.Errorf(model.Conflict,
+			"the machine is being worked on: wait until muster machine operation list does not show it")
 	}
 	for _, t := range state.List[model.EnrollToken](tx, model.EnrollTokensOf(token.EnvID)) {
 		if t.InstanceID == i.ID && t.Used < t.Uses {

@@ -50,7 +50,10 @@ func TestRefusals(t *testing.T) {
 		}
 	}
 	host := func(doc model.Host) func(tx *state.Tx) error {
-		return func(tx *state.Tx) error { _, err := orchestrate.CreateHost(tx, w.Org, w.Env, doc); return err }
+		return func(tx *state.Tx) error {
+			_, err := orchestrate.CreateHost(tx, w.Org, w.Env, doc)
+			return err
+		}
 	}
 	for name, c := range map[string]struct {
 		code model.Code
@@ -66,14 +69,17 @@ func TestRefusals(t *testing.T) {
 			return err
 		}},
 		"organization with a bad setting": {model.Invalid, "key is missing", func(tx *state.Tx) error {
-			_, err := orchestrate.CreateOrganization(tx, model.Organization{Name: "New", Settings: []model.Setting{{}}}, "", true)
+			_, err := orchestrate.CreateOrganization(tx,
+				model.Organization{Name: "New", Settings: []model.Setting{{}}}, "", true)
 			return err
 		}},
 		"organization renamed to another's name": {model.Conflict, "choose another", func(tx *state.Tx) error {
 			_, err := orchestrate.UpdateOrganization(tx, w.Org, []byte(`{"name":"Other"}`))
 			return err
 		}},
-		"organization with machines": {model.Conflict, "1 host(s) with a machine", func(tx *state.Tx) error { return orchestrate.DeleteOrganization(tx, w.Org) }},
+		"organization with machines": {model.Conflict, "1 host(s) with a machine", func(tx *state.Tx) error {
+			return orchestrate.DeleteOrganization(tx, w.Org)
+		}},
 		"environment twice": {model.Conflict, "choose another", func(tx *state.Tx) error {
 			_, err := orchestrate.CreateEnvironment(tx, w.Org, model.Environment{Name: "Second"})
 			return err
@@ -82,12 +88,30 @@ func TestRefusals(t *testing.T) {
 			_, err := orchestrate.CloneEnvironment(tx, w.Org, w.Env, "Second")
 			return err
 		}},
-		"environment with hosts":    {model.Conflict, "host", func(tx *state.Tx) error { return orchestrate.DeleteEnvironment(tx, w.Org, w.Env) }},
-		"host twice":                {model.Conflict, `"h2" is taken already`, host(model.Host{Name: "h2"})},
-		"host with an unknown app":  {model.Invalid, `"nope" does not exist`, host(model.Host{Name: "n", Applications: []string{"nope"}})},
-		"host with an app twice":    {model.Conflict, "already", host(model.Host{Name: "n", Applications: []string{"web", "web"}})},
-		"host with a setting twice": {model.Invalid, "twice", host(model.Host{Name: "n", Settings: []model.Setting{{Key: "a"}, {Key: "a"}}})},
-		"host with a bad link":      {model.Invalid, "not the path of a setting", host(model.Host{Name: "n", Settings: []model.Setting{{Key: "a", Link: "x"}}})},
+		"environment with hosts": {model.Conflict, "host", func(tx *state.Tx) error {
+			return orchestrate.DeleteEnvironment(tx, w.Org, w.Env)
+		}},
+		"host twice": {model.Conflict, `"h2" is taken already`, host(model.Host{Name: "h2"})},
+		"host with an unknown app": {
+			model.Invalid,
+			`"nope" does not exist`,
+			host(model.Host{Name: "n", Applications: []string{"nope"}}),
+		},
+		"host with an app twice": {
+			model.Conflict,
+			"already",
+			host(model.Host{Name: "n", Applications: []string{"web", "web"}}),
+		},
+		"host with a setting twice": {
+			model.Invalid,
+			"twice",
+			host(model.Host{Name: "n", Settings: []model.Setting{{Key: "a"}, {Key: "a"}}}),
+		},
+		"host with a bad link": {
+			model.Invalid,
+			"not the path of a setting",
+			host(model.Host{Name: "n", Settings: []model.Setting{{Key: "a", Link: "x"}}}),
+		},
 		"host renamed to a taken name": {model.Conflict, `"h2" is taken already`, func(tx *state.Tx) error {
 			_, err := orchestrate.UpdateHost(tx, w.Org, h, []byte(`{"name":"h2"}`))
 			return err
@@ -110,18 +134,40 @@ func TestRefusals(t *testing.T) {
 			return err
 		}},
 		"application renamed to a taken name": {model.Conflict, "choose another", update(`{"name":"web"}`)},
-		"application in use":                  {model.Conflict, "installed on 1 host", func(tx *state.Tx) error { return orchestrate.DeleteApplication(tx, w.Org, appID) }},
-		"handler for an absent file":          {model.Invalid, `names the file "gone"`, update(`{"handlers":[{"on":["k"],"do":[{"action":"update","resource":"file://gone"}]}]}`)},
-		"handler for a service that is taken": {model.Invalid, `names the service "on"`, update(`{"services":[{"name":"off"}]}`)},
-		"handler that executes a service":     {model.Invalid, "execute goes with a file", update(`{"handlers":[{"on":["k"],"do":[{"action":"execute","resource":"service://on"}]}]}`)},
-		"package that is an option":           {model.Invalid, "cannot be used on a machine", update(`{"packages":[{"name":"--purge"}]}`)},
-		"file that a handler names":           {model.Conflict, "change the handler first", func(tx *state.Tx) error { return orchestrate.DeleteFile(tx, w.Org, appID, "a") }},
-		"file renamed to a taken name":        {model.Conflict, "already", file(`{"name":"b"}`)},
-		"file moved onto another's path":      {model.Invalid, `path "/b" is given twice`, file(`{"path":"/b"}`)},
-		"file with a mode of letters":         {model.Invalid, "octal", file(`{"mode":"rw"}`)},
-		"file into a directory's path":        {model.Invalid, "which is a directory", file(`{"path":"/etc/"}`)},
-		"content that is no template":         {model.Invalid, "line 1, column", func(tx *state.Tx) error { return orchestrate.PutFileContent(tx, w.Org, appID, "a", []byte("${")) }},
-		"content of a file that is not":       {model.NotFound, `no file "gone"`, func(tx *state.Tx) error { return orchestrate.PutFileContent(tx, w.Org, appID, "gone", []byte("x")) }},
+		"application in use": {model.Conflict, "installed on 1 host", func(tx *state.Tx) error {
+			return orchestrate.DeleteApplication(tx, w.Org, appID)
+		}},
+		"handler for an absent file": {
+			model.Invalid,
+			`names the file "gone"`,
+			update(`{"handlers":[{"on":["k"],"do":[{"action":"update","resource":"file://gone"}]}]}`),
+		},
+		"handler for a service that is taken": {
+			model.Invalid, `names the service "on"`, update(`{"services":[{"name":"off"}]}`),
+		},
+		"handler that executes a service": {
+			model.Invalid,
+			"execute goes with a file",
+			update(`{"handlers":[{"on":["k"],"do":[{"action":"execute","resource":"service://on"}]}]}`),
+		},
+		"package that is an option": {
+			model.Invalid,
+			"cannot be used on a machine",
+			update(`{"packages":[{"name":"--purge"}]}`),
+		},
+		"file that a handler names": {model.Conflict, "change the handler first", func(tx *state.Tx) error {
+			return orchestrate.DeleteFile(tx, w.Org, appID, "a")
+		}},
+		"file renamed to a taken name":   {model.Conflict, "already", file(`{"name":"b"}`)},
+		"file moved onto another's path": {model.Invalid, `path "/b" is given twice`, file(`{"path":"/b"}`)},
+		"file with a mode of letters":    {model.Invalid, "octal", file(`{"mode":"rw"}`)},
+		"file into a directory's path":   {model.Invalid, "which is a directory", file(`{"path":"/etc/"}`)},
+		"content that is no template": {model.Invalid, "line 1, column", func(tx *state.Tx) error {
+			return orchestrate.PutFileContent(tx, w.Org, appID, "a", []byte("${"))
+		}},
+		"content of a file that is not": {model.NotFound, `no file "gone"`, func(tx *state.Tx) error {
+			return orchestrate.PutFileContent(tx, w.Org, appID, "gone", []byte("x"))
+		}},
 		"parameter with a broken schema": {model.Invalid, "secret must be", func(tx *state.Tx) error {
 			_, err := orchestrate.UpdateParameter(tx, w.Org, webID, "Port", []byte(`{"schema":{"secret":1}}`))
 			return err
@@ -142,23 +188,39 @@ func TestRefusals(t *testing.T) {
 			_, err := orchestrate.RunPackageAction(tx, w.Org, h, "full", "p", "erase", "")
 			return err
 		}},
-		"handler that the application has not": {model.NotFound, `no handler "z"`, func(tx *state.Tx) error { _, err := orchestrate.RunHandler(tx, w.Org, h, "full", "z"); return err }},
-		"action of an application not there":   {model.NotFound, "not installed", func(tx *state.Tx) error { _, err := orchestrate.ApplyFile(tx, w.Org, h, "web", "conf"); return err }},
+		"handler that the application has not": {model.NotFound, `no handler "z"`, func(tx *state.Tx) error {
+			_, err := orchestrate.RunHandler(tx, w.Org, h, "full", "z")
+			return err
+		}},
+		"action of an application not there": {model.NotFound, "not installed", func(tx *state.Tx) error {
+			_, err := orchestrate.ApplyFile(tx, w.Org, h, "web", "conf")
+			return err
+		}},
 		"context that becomes another": {model.Invalid, "cannot change", func(tx *state.Tx) error {
 			_, err := orchestrate.UpdateContext(tx, w.Org, h, "full", []byte(`{"application":"web"}`), orchestrate.Trigger{})
 			return err
 		}},
 
-		"setting twice":                {model.Conflict, "update it instead", setting(model.Setting{Key: "there"})},
-		"setting with a reserved key":  {model.Invalid, "reserved", setting(model.Setting{Key: "_host"})},
-		"setting with a broken schema": {model.Invalid, "an object", setting(model.Setting{Key: "x", Schema: rulestest.Value(`7`)})},
-		"setting that is not":          {model.NotFound, `"gone" not found`, func(tx *state.Tx) error { return orchestrate.DeleteSetting(tx, org, "gone", orchestrate.Trigger{}) }},
+		"setting twice":               {model.Conflict, "update it instead", setting(model.Setting{Key: "there"})},
+		"setting with a reserved key": {model.Invalid, "reserved", setting(model.Setting{Key: "_host"})},
+		"setting with a broken schema": {
+			model.Invalid,
+			"an object",
+			setting(model.Setting{Key: "x", Schema: rulestest.Value(`7`)}),
+		},
+		"setting that is not": {model.NotFound, `"gone" not found`, func(tx *state.Tx) error {
+			return orchestrate.DeleteSetting(tx, org, "gone", orchestrate.Trigger{})
+		}},
 		"setting whose key changes": {model.Invalid, "cannot change", func(tx *state.Tx) error {
 			_, err := orchestrate.UpdateSetting(tx, org, "there", []byte(`{"key":"x"}`), orchestrate.Trigger{})
 			return err
 		}},
 		"bulk with one bad setting": {model.Invalid, "not the path", func(tx *state.Tx) error {
-			return orchestrate.BulkSettings(tx, org, []model.Setting{{Key: "a", Value: rulestest.Value("1")}, {Key: "b", Link: "x"}}, false, orchestrate.Trigger{Handlers: true})
+			return orchestrate.BulkSettings(tx, org,
+				[]model.Setting{
+					{Key: "a", Value: rulestest.Value("1")},
+					{Key: "b", Link: "x"},
+				}, false, orchestrate.Trigger{Handlers: true})
 		}},
 		"bulk with a key twice": {model.Invalid, "twice", func(tx *state.Tx) error {
 			return orchestrate.BulkSettings(tx, org, []model.Setting{{Key: "a"}, {Key: "a"}}, true, orchestrate.Trigger{})
@@ -166,26 +228,46 @@ func TestRefusals(t *testing.T) {
 		"settings of what is not": {model.NotFound, "not found", func(tx *state.Tx) error {
 			return orchestrate.BulkSettings(tx, w.Owner(model.LevelHost, "gone"), nil, false, orchestrate.Trigger{})
 		}},
-		"retry of what went well": {model.Conflict, "nothing to retry", func(tx *state.Tx) error { _, err := orchestrate.RetryChange(tx, w.Org, h, 0, false); return err }},
-		"retry of what is not":    {model.NotFound, "no change 99", func(tx *state.Tx) error { _, err := orchestrate.RetryChange(tx, w.Org, h, 99, false); return err }},
+		"retry of what went well": {model.Conflict, "nothing to retry", func(tx *state.Tx) error {
+			_, err := orchestrate.RetryChange(tx, w.Org, h, 0, false)
+			return err
+		}},
+		"retry of what is not": {model.NotFound, "no change 99", func(tx *state.Tx) error {
+			_, err := orchestrate.RetryChange(tx, w.Org, h, 99, false)
+			return err
+		}},
 		"key with an odd method": {model.Invalid, "TOKEN or BASIC_AUTH", func(tx *state.Tx) error {
-			_, err := account.CreateApplicationKey(tx, w.Org, model.ApplicationKey{Name: "k", Method: "JWT", Group: "admin"}, "alice")
+			_, err := account.CreateApplicationKey(tx, w.Org,
+				model.ApplicationKey{Name: "k", Method: "JWT", Group: "admin"}, "alice")
 			return err
 		}},
 		"key in no group": {model.Invalid, "use admin, users", func(tx *state.Tx) error {
-			_, err := account.CreateApplicationKey(tx, w.Org, model.ApplicationKey{Name: "k", Method: "TOKEN", Group: "root"}, "alice")
+			_, err := account.CreateApplicationKey(tx, w.Org,
+				model.ApplicationKey{Name: "k", Method: "TOKEN", Group: "root"}, "alice")
 			return err
 		}},
-		"key that has expired": {model.Invalid, "2001-01-01T00:00:00Z, which is past: give a time to come", func(tx *state.Tx) error {
-			_, err := account.CreateApplicationKey(tx, w.Org, model.ApplicationKey{Name: "k", Method: "TOKEN", Group: "admin", ExpirationDate: "2001-01-01T00:00:00Z"}, "alice")
-			return err
-		}},
+		"key that has expired": {
+			model.Invalid,
+			"2001-01-01T00:00:00Z, which is past: give a time to come",
+			func(tx *state.Tx) error {
+				_, err := account.CreateApplicationKey(tx, w.Org,
+					model.ApplicationKey{Name: "k", Method: "TOKEN", Group: "admin", ExpirationDate: "2001-01-01T00:00:00Z"}, "alice")
+				return err
+			},
+		},
 		"job of the past": {model.Invalid, "which is past, and there is no cron", func(tx *state.Tx) error {
-			_, err := jobs.Create(tx, w.Org, model.Job{Name: "j", Action: "X", Date: "2001-01-01T00:00:00Z"}, model.JobActor{Name: "alice"})
+			_, err := jobs.Create(tx, w.Org, model.Job{Name: "j", Action: "X", Date: "2001-01-01T00:00:00Z"},
+				model.JobActor{Name: "alice"})
 			return err
 		}},
 		"key with an odd time": {model.Invalid, "expirationDate", func(tx *state.Tx) error {
-			_, err := account.CreateApplicationKey(tx, w.Org, model.ApplicationKey{Name: "k", Method: "TOKEN", Group: "admin", ExpirationDate: "9999-12-31T23:59:59.999-1200"}, "alice")
+			_, err := account.CreateApplicationKey(tx, w.Org,
+				model.ApplicationKey{
+					Name:           "k",
+					Method:         "TOKEN",
+					Group:          "admin",
+					ExpirationDate: "9999-12-31T23:59:59.999-1200",
+				}, "alice")
 			return err
 		}},
 	} {
@@ -224,7 +306,10 @@ func TestLockedApplication(t *testing.T) {
 	} {
 		t.Run(name, func(t *testing.T) { w.Refused(model.Conflict, "", fn) })
 	}
-	w.Do(func(tx *state.Tx) error { _, err := orchestrate.ApplyFile(tx, w.Org, h, "web", "conf"); return err })
+	w.Do(func(tx *state.Tx) error {
+		_, err := orchestrate.ApplyFile(tx, w.Org, h, "web", "conf")
+		return err
+	})
 	w.Set(w.Owner(model.LevelHost, h), model.Setting{Key: "port", Value: rulestest.Value("5")})
 	if got := strings.Count(w.Steps(h), "apply files /etc/conf"); got != 2 {
 		t.Errorf("%d writings of the file, want the live action and the handler", got)
@@ -238,7 +323,8 @@ func TestLockedApplication(t *testing.T) {
 		if err != nil {
 			return err
 		}
-		_, err = orchestrate.UpdateApplication(tx, w.Org, a.ID, []byte(`{"description":"the copy is not locked"}`), orchestrate.Trigger{})
+		_, err = orchestrate.UpdateApplication(tx, w.Org, a.ID,
+			[]byte(`{"description":"the copy is not locked"}`), orchestrate.Trigger{})
 		return err
 	})
 }
@@ -257,7 +343,9 @@ func TestRefusalSaysWhoLockedAnObjectAndWhen(t *testing.T) {
 	})
 	i, _ := state.Get[model.InstanceRow](w.DB.Local(), h)
 	since := "is locked by alice since " + i.LockedAt.UTC().Format(time.DateTime)
-	w.Refused(model.Conflict, "the instance "+since, func(tx *state.Tx) error { return orchestrate.DeleteInstance(tx, w.Org, h) })
+	w.Refused(model.Conflict, "the instance "+since, func(tx *state.Tx) error {
+		return orchestrate.DeleteInstance(tx, w.Org, h)
+	})
 	w.Refused(model.Conflict, `application "web" `+since, func(tx *state.Tx) error {
 		_, err := orchestrate.UpdateApplication(tx, w.Org, app, []byte(`{"description": "x"}`), orchestrate.Trigger{})
 		return err

@@ -17,8 +17,8 @@ const (
 	hoursAtOnce      = 500 // hours that one commit visits
 )
 
-// A sender may have maxLongAnswers stored responses of more than longAnswer bytes. Further ones are not stored, since all nodes keep them in
-// memory for a day.
+// A sender may have maxLongAnswers stored responses of more than longAnswer bytes. Further ones are not stored, since
+// all nodes keep them in memory for a day.
 const (
 	longAnswer     = 2 << 10
 	maxLongAnswers = 1000

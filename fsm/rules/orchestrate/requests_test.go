@@ -49,7 +49,8 @@ func TestRequestsAreRememberedForADay(t *testing.T) {
 	}
 }
 
-// TestStoredAnswersOfOneSenderAreBounded checks that one sender cannot fill the memory with responses, and that others still get theirs.
+// TestStoredAnswersOfOneSenderAreBounded checks that one sender cannot fill the memory with responses, and that others
+// still get theirs.
 func TestStoredAnswersOfOneSenderAreBounded(t *testing.T) {
 	t.Parallel()
 	w := rulestest.New(t)

@@ -13,8 +13,9 @@ import (
 	"github.com/muster-hq/muster/fsm/state"
 )
 
-// recordEdit stores what RevertEdit needs to undo a transaction. It returns nil unless the transaction edited one application without
-// renaming it, settings of one owner, an application and its settings on one host, or the services of one application on a host.
+// recordEdit stores what RevertEdit needs to undo a transaction. It returns nil unless the transaction edited one
+// application without renaming it, settings of one owner, an application and its settings on one host, or the services
+// of one application on a host.
 func recordEdit(tx *state.Tx, orgID string) (*model.Edit, error) {
 	for _, w := range tx.WritesByKind() {
 		switch table, _, _ := strings.Cut(w.Kind, "."); table {
@@ -27,7 +28,9 @@ func recordEdit(tx *state.Tx, orgID string) (*model.Edit, error) {
 	settings := state.Changed[model.SettingRow](tx)
 	contexts := state.Changed[model.ContextRow](tx)
 	if len(apps) > 0 { // secrets that were generated for a new parameter stay
-		settings = slices.DeleteFunc(settings, func(s state.RowChange[model.SettingRow]) bool { return s.Old == nil && s.New.Generated })
+		settings = slices.DeleteFunc(settings, func(s state.RowChange[model.SettingRow]) bool {
+			return s.Old == nil && s.New.Generated
+		})
 	}
 	ofOneHost := len(settings) == 0 || cmp.Or(settings[0].New, settings[0].Old).Owner.Level == model.LevelContext
 	switch {
@@ -49,7 +52,8 @@ func recordEdit(tx *state.Tx, orgID string) (*model.Edit, error) {
 		e.Owner = row.Owner
 		e.Keys = append(e.Keys, row.Name)
 	}
-	undo := state.Undo(tx, (*model.Change)(nil).Table(), (*model.ChangeCounter)(nil).Table(), (*model.AppliedRow)(nil).Table())
+	undo := state.Undo(tx, (*model.Change)(nil).Table(),
+		(*model.ChangeCounter)(nil).Table(), (*model.AppliedRow)(nil).Table())
 	var err error
 	e.After = fingerprint(tx.Untracked(), tx.Before(), e)
 	e.Undo, err = state.PutList(tx, orgID, undo)
@@ -88,8 +92,9 @@ func describeEdit(tx *state.Tx, e *model.Edit) string {
 	return "Edit application " + app.New.Name
 }
 
-// fingerprint returns a digest of what an edit names. Versions do not count, so it is the same again once later edits are reverted.
-// It covers which parts of the values before the edit are secret: if a parameter has stopped hiding them, a revert would reveal them.
+// fingerprint returns a digest of what an edit names. Versions do not count, so it is the same again once later edits
+// are reverted. It covers which parts of the values before the edit are secret: if a parameter has stopped hiding them,
+// a revert would reveal them.
 func fingerprint(r, before state.Reader, e *model.Edit) string {
 	var parts []any
 	declared := sync.OnceValue(func() map[string]lookup.Declared { return lookup.ParameterSchemas(r, e.Owner) })
@@ -116,8 +121,8 @@ func fingerprint(r, before state.Reader, e *model.Edit) string {
 	return state.Digest(model.ToJSON(parts))
 }
 
-// RevertEdit restores the application or the settings as they were before an edit, and queues the differences. Errors: Conflict (they
-// were edited again, or are locked), NotFound, Invalid (an old value is no longer allowed).
+// RevertEdit restores the application or the settings as they were before an edit, and queues the differences. Errors:
+// Conflict (they were edited again, or are locked), NotFound, Invalid (an old value is no longer allowed).
 func RevertEdit(tx *state.Tx, orgID string, e *model.Edit) error {
 	undo, _ := state.Content(tx, orgID, e.Undo)
 	before, err := state.ViewWithUndo(tx.Before(), undo)
@@ -125,7 +130,8 @@ func RevertEdit(tx *state.Tx, orgID string, e *model.Edit) error {
 		return fmt.Errorf("read the description before the rollout: %w", err)
 	}
 	if fingerprint(tx, before, e) != e.After {
-		return model.Errorf(model.Conflict, "what this rollout wrote was edited again: revert the later rollouts first, or edit it by hand")
+		return model.Errorf(model.Conflict,
+			"what this rollout wrote was edited again: revert the later rollouts first, or edit it by hand")
 	}
 	if old, ok := state.Get[model.ContextRow](before, e.ContextID); ok {
 		patch := model.ToJSON(map[string]any{"services": append([]model.ServiceSwitch{}, old.Services...)})
@@ -159,7 +165,8 @@ func restoreSettings(tx *state.Tx, before state.Reader, e *model.Edit, t Trigger
 			}
 			current, _ := state.Get[model.SettingRow](tx, key)
 			if len(e.Keys) == 1 && current != nil && old.Hosts != "" && old.Hosts == current.Hosts {
-				return model.Errorf(model.Conflict, "the setting %q follows the hosts that it selects: change these, or give it a value", name)
+				return model.Errorf(model.Conflict,
+					"the setting %q follows the hosts that it selects: change these, or give it a value", name)
 			}
 			docs = append(docs, lookup.SettingDoc(old))
 			if _, err := writer.put(tx, lookup.SettingDoc(old), current); err != nil {
@@ -170,8 +177,8 @@ func restoreSettings(tx *state.Tx, before state.Reader, e *model.Edit, t Trigger
 	})
 }
 
-// ReplaceApplication stores an earlier or an edited row of an application as its next version, and queues the differences.
-// Errors: NotFound, Invalid, Conflict (it is locked).
+// ReplaceApplication stores an earlier or an edited row of an application as its next version, and queues the
+// differences. Errors: NotFound, Invalid, Conflict (it is locked).
 func ReplaceApplication(tx *state.Tx, old model.ApplicationRow) error {
 	current, err := editApplication(tx, old.OrgID, old.ID)
 	if err != nil {

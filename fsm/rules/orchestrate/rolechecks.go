@@ -12,18 +12,21 @@ import (
 	"github.com/muster-hq/muster/fsm/state"
 )
 
-// CheckRoles refuses a transaction that breaks a role from outside: it adds a secret that a machine could then claim, or renames or
-// deletes an environment that a role selects. Call it after the last write, so that no route is forgotten. Errors: Invalid, Conflict.
+// CheckRoles refuses a transaction that breaks a role from outside: it adds a secret that a machine could then claim,
+// or renames or deletes an environment that a role selects. Call it after the last write, so that no route is
+// forgotten. Errors: Invalid, Conflict.
 func CheckRoles(tx *state.Tx, orgID string) error {
 	var renamed []string // ids of environments
-	concerned := len(parameterEdits(tx)) > 0 || len(state.Created[model.ApplicationRow](tx)) > 0 || len(state.Changed[model.SettingRow](tx)) > 0
+	concerned := len(parameterEdits(tx)) > 0 || len(state.Created[model.ApplicationRow](tx)) > 0 ||
+		len(state.Changed[model.SettingRow](tx)) > 0
 	for _, e := range state.Changed[model.EnvironmentRow](tx) {
 		concerned = true
 		if e.Old != nil && e.New != nil && e.Old.Name != e.New.Name {
 			renamed = append(renamed, e.New.ID)
 		}
 	}
-	if !concerned || !lookup.OrgKept(tx.Untracked(), orgID) || len(state.Keys[model.RoleRow](tx, model.AssignedRolesOf(orgID))) == 0 {
+	if !concerned || !lookup.OrgKept(tx.Untracked(), orgID) ||
+		len(state.Keys[model.RoleRow](tx, model.AssignedRolesOf(orgID))) == 0 {
 		return nil
 	}
 	if err := checkRoles(tx, orgID); err != nil {
@@ -37,7 +40,8 @@ func CheckRoles(tx *state.Tx, orgID string) error {
 			after := is.Match(tx.Untracked(), h)
 			for _, role := range is.Roles {
 				if before[role.ID] != after[role.ID] {
-					return model.Errorf(model.Conflict, "the new name of the environment would change the hosts of the role %q: change its selector first", role.Name)
+					return model.Errorf(model.Conflict,
+						"the new name of the environment would change the hosts of the role %q: change its selector first", role.Name)
 				}
 			}
 		}
@@ -56,7 +60,8 @@ func checkRoles(tx *state.Tx, orgID string) error {
 			continue
 		}
 		if secrets := plan.RoleSecrets(tx, role.RoleRow); len(secrets) > 0 {
-			return model.Errorf(model.Conflict, "the role %q selects by %s, which a machine can choose, so it may not give %s: select only by env: and label.KEY:",
+			return model.Errorf(model.Conflict,
+				"the role %q selects by %s, which a machine can choose, so it may not give %s: select only by env: and label.KEY:",
 				role.Name, role.Untrusted, secrets[0].What)
 		}
 	}
@@ -103,7 +108,8 @@ func NewRoleGuard(r state.Reader, orgID string, see plan.See) *RoleGuard {
 	return &RoleGuard{r, see, roleMatcher(r, orgID), map[string][]plan.RoleSecret{}}
 }
 
-// CheckHost returns Forbidden if a host matches such a role as is, but not as was, which may be nil. The rows need not be stored.
+// CheckHost returns Forbidden if a host matches such a role as is, but not as was, which may be nil. The rows need not
+// be stored.
 func (g *RoleGuard) CheckHost(was, is *model.HostRow) error {
 	var before map[string]fleet.Match
 	if was != nil {
@@ -119,7 +125,8 @@ func (g *RoleGuard) CheckHost(was, is *model.HostRow) error {
 		}
 		for _, s := range g.secrets[role.ID] {
 			if (s.Owner.Level != model.LevelEnvironment || s.Owner.ID == is.EnvID()) && !g.see(s.Owner, true) {
-				return model.Errorf(model.Forbidden, "this would put a host into the role %q, which has secrets that you may not see: ask an administrator of the organization", role.Name)
+				return model.Errorf(model.Forbidden, "this would put a host into the role %q, which has secrets that you may "+
+					"not see: ask an administrator of the organization", role.Name)
 			}
 		}
 	}
@@ -129,7 +136,10 @@ func (g *RoleGuard) CheckHost(was, is *model.HostRow) error {
 // CheckToken is CheckHost for each host that a machine can become with an enrollment token.
 func (g *RoleGuard) CheckToken(t *model.EnrollToken) error {
 	if t.HostID == "" {
-		if err := g.CheckHost(nil, &model.HostRow{Object: model.NewObject(t.OrgID, t.EnvID, "new"), Labels: t.Labels}); err != nil {
+		if err := g.CheckHost(nil, &model.HostRow{
+			Object: model.NewObject(t.OrgID, t.EnvID, "new"),
+			Labels: t.Labels,
+		}); err != nil {
 			return err
 		}
 	}

@@ -16,8 +16,8 @@ const (
 	maxListedHosts = 1000 // in the deferred plans of the roles of one transaction
 )
 
-// CreateRole creates a role with its settings, and gives the hosts that match its applications and settings. Errors: NotFound (the
-// organization), Invalid, Conflict.
+// CreateRole creates a role with its settings, and gives the hosts that match its applications and settings. Errors:
+// NotFound (the organization), Invalid, Conflict.
 func CreateRole(tx *state.Tx, orgID string, doc model.Role) (*model.RoleRow, error) {
 	if _, err := lookup.OrganizationByID(tx, orgID); err != nil {
 		return nil, err
@@ -58,8 +58,8 @@ func fillRole(r state.Reader, role *model.RoleRow, doc model.Role) error {
 	return nil
 }
 
-// UpdateRole changes a role, and the hosts that it matches or matched; settings have their own collection. Errors: NotFound, Invalid,
-// Conflict.
+// UpdateRole changes a role, and the hosts that it matches or matched; settings have their own collection. Errors:
+// NotFound, Invalid, Conflict.
 func UpdateRole(tx *state.Tx, orgID, id string, patch []byte) (*model.RoleRow, error) {
 	old, err := lookup.ByID[model.RoleRow](tx, orgID, id)
 	if err != nil {
@@ -98,13 +98,15 @@ func DeleteRole(tx *state.Tx, orgID, id string) error {
 	if err != nil {
 		return err
 	}
-	if len(state.Keys[model.MembershipRow](tx, model.MembersOf(id)))+len(state.Keys[model.MembershipRow](tx, model.MembershipProblemsOf(orgID))) > 0 {
+	if len(state.Keys[model.MembershipRow](tx, model.MembersOf(id)))+
+		len(state.Keys[model.MembershipRow](tx, model.MembershipProblemsOf(orgID))) > 0 {
 		role := *old
 		role.Deleting = true // hosts need its settings to leave it
 		if err := state.Put(tx, &role); err != nil {
 			return err
 		}
-		if err := planRole(tx, &role, true, model.DeferredPlan{Reselect: true}); err != nil || !plansRolesDirectly(tx, orgID) {
+		if err := planRole(tx, &role, true, model.DeferredPlan{Reselect: true}); err != nil ||
+			!plansRolesDirectly(tx, orgID) {
 			return err
 		}
 	}
@@ -112,8 +114,8 @@ func DeleteRole(tx *state.Tx, orgID, id string) error {
 	return nil
 }
 
-// followRoleSettings follows a write of the settings of a role: the first setting makes the role store its hosts, and any may resolve a
-// conflict that kept hosts out of it.
+// followRoleSettings follows a write of the settings of a role: the first setting makes the role store its hosts, and
+// any may resolve a conflict that kept hosts out of it.
 func followRoleSettings(tx *state.Tx, id string, t Trigger) error {
 	role, ok := state.Edit[model.RoleRow](tx, id)
 	if !ok {
@@ -134,8 +136,8 @@ func plansRolesDirectly(tx *state.Tx, orgID string) bool {
 	return !*deferring(tx) && len(state.Keys[model.HostRow](tx, model.HostsOfOrganization(orgID))) <= maxDirect
 }
 
-// planRole checks the roles after one was written. If that may change hosts, it changes them, or stores p as a deferred plan. A large
-// organization always gets that plan, since its hosts are not read as a part of the transaction.
+// planRole checks the roles after one was written. If that may change hosts, it changes them, or stores p as a deferred
+// plan. A large organization always gets that plan, since its hosts are not read as a part of the transaction.
 func planRole(tx *state.Tx, role *model.RoleRow, changesHosts bool, p model.DeferredPlan) error {
 	if err := checkRoles(tx, role.OrgID); err != nil || !changesHosts {
 		return err
@@ -177,7 +179,8 @@ func planRole(tx *state.Tx, role *model.RoleRow, changesHosts bool, p model.Defe
 func checkNoRoleGives(r state.Reader, app *model.ApplicationRow) error {
 	for _, role := range lookup.AssignedRoles(r, app.OrgID) {
 		if slices.Contains(role.AppIDs, app.ID) {
-			return model.Errorf(model.Conflict, "the role %q gives the application %q: remove it from the role first", role.Name, app.Name)
+			return model.Errorf(model.Conflict, "the role %q gives the application %q: remove it from the role first",
+				role.Name, app.Name)
 		}
 	}
 	return nil
@@ -185,7 +188,8 @@ func checkNoRoleGives(r state.Reader, app *model.ApplicationRow) error {
 
 // fleetTables returns the tables of roles, and of what the leader records about the states of hosts.
 func fleetTables() []state.TableDef {
-	states := organizationOptions[model.HostStateRow](inClear, state.AuditNothing, func(h *model.HostStateRow) string { return h.OrgID })
+	states := organizationOptions[model.HostStateRow](inClear, state.AuditNothing,
+		func(h *model.HostStateRow) string { return h.OrgID })
 	states.Kind = model.EventHostState
 	states.Unmetered = true
 	states.Note = func(_ state.Reader, h *model.HostStateRow) string { return h.Note }

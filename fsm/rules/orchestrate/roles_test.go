@@ -17,7 +17,8 @@ import (
 	"github.com/muster-hq/muster/fsm/state"
 )
 
-// roleSite is a site whose hosts have the application web by hand. The application shop has no secret, and writes the setting color.
+// roleSite is a site whose hosts have the application web by hand. The application shop has no secret, and writes the
+// setting color.
 type roleSite struct {
 	*rulestest.Site
 	shop string // id
@@ -35,7 +36,12 @@ func newRoleSite(t *testing.T, hosts int) roleSite {
 
 func (s roleSite) create(name, q, apps string, settings ...model.Setting) rulestest.Write {
 	return func(tx *state.Tx) error {
-		return rulestest.Err(orchestrate.CreateRole(tx, s.Org, model.Role{Name: name, Query: q, Applications: strings.Fields(apps), Settings: settings}))
+		return rulestest.Err(orchestrate.CreateRole(tx, s.Org, model.Role{
+			Name:         name,
+			Query:        q,
+			Applications: strings.Fields(apps),
+			Settings:     settings,
+		}))
 	}
 }
 
@@ -84,7 +90,9 @@ func (s roleSite) report(host, facts string) {
 func (s roleSite) expectShop(want ...string) {
 	s.T.Helper()
 	s.Settle()
-	got := slices.DeleteFunc(slices.Clone(s.Names), func(name string) bool { return !slices.Contains(s.HostDoc(s.IDs[name]).Applications, "shop") })
+	got := slices.DeleteFunc(slices.Clone(s.Names), func(name string) bool {
+		return !slices.Contains(s.HostDoc(s.IDs[name]).Applications, "shop")
+	})
 	if !slices.Equal(got, want) {
 		s.T.Fatalf("the hosts with shop are %v, want %v", got, want)
 	}
@@ -192,7 +200,9 @@ func TestFirstSettingAssignsRoleAndResolvesBetweenGroupAndEnvironment(t *testing
 	s.ExpectJSON(e, `"from":"organizations/Demo/roles/all"`)
 	s.Do(func(tx *state.Tx) error {
 		return rulestest.Err(orchestrate.CreateHostgroup(tx, s.Org, model.Hostgroup{
-			Name: "g", Hosts: []model.GroupedHost{{Environment: "Default", Host: "h00"}}, Settings: []model.Setting{rulestest.PlainSetting("port", `"83"`)},
+			Name:     "g",
+			Hosts:    []model.GroupedHost{{Environment: "Default", Host: "h00"}},
+			Settings: []model.Setting{rulestest.PlainSetting("port", `"83"`)},
 		}, nil))
 	})
 	s.Settle()
@@ -270,16 +280,25 @@ func TestApplicationInstalledByHandStays(t *testing.T) {
 func TestRoleRefusesWhatItCannotFollow(t *testing.T) {
 	s := newRoleSite(t, 1)
 	s.Do(func(tx *state.Tx) error {
-		return rulestest.Err(orchestrate.CreateRole(tx, s.Org, model.Role{Name: "rule", Query: "state:failed", Labels: model.Labels{"bad": "yes"}}))
+		return rulestest.Err(orchestrate.CreateRole(tx, s.Org, model.Role{
+			Name:   "rule",
+			Query:  "state:failed",
+			Labels: model.Labels{"bad": "yes"},
+		}))
 	})
-	for _, q := range []string{"state:failed", "drift:*", "app:web", "setting.port:1", "-(env:Default agent:online)", `{state == "failed"}`, "h0", "role:rule", "fact.uptime>1", "label.bad:yes", "label:b*"} {
+	for _, q := range []string{
+		"state:failed", "drift:*", "app:web", "setting.port:1", "-(env:Default agent:online)", `{state == "failed"}`,
+		"h0", "role:rule", "fact.uptime>1", "label.bad:yes", "label:b*",
+	} {
 		s.Refused(model.Invalid, "cannot select by", s.create("x", q, "shop"))
 	}
 	s.Refused(model.Invalid, "does not exist", s.create("x", "*", "none"))
 	s.Refused(model.Invalid, "cannot select by", s.PutSetting(s.role("rule"), "port", `"1"`))
 	s.Do(s.create("x", "env:Def* label.a:b", "shop"))
 	s.Refused(model.Invalid, `which the role "rule" gives`, s.update("rule", `{"labels": {"a": "b"}}`))
-	s.Refused(model.Conflict, `the role "x"`, func(tx *state.Tx) error { return orchestrate.DeleteApplication(tx, s.Org, s.shop) })
+	s.Refused(model.Conflict, `the role "x"`, func(tx *state.Tx) error {
+		return orchestrate.DeleteApplication(tx, s.Org, s.shop)
+	})
 	s.Do(s.label("h00", `"a": "b"`))
 	s.Refused(model.Conflict, `hosts of the role "x"`, s.checked(func(tx *state.Tx) error {
 		return rulestest.Err(orchestrate.UpdateEnvironment(tx, s.Org, s.Env, []byte(`{"name": "Prod"}`)))
@@ -297,7 +316,9 @@ func TestMachineCannotChooseRoleWithSecret(t *testing.T) {
 		})
 	}
 	const why = "which a machine can choose"
-	for _, q := range []string{"name:h00", "h*", "fact.os:debian", "os:debian", "address:10.0.0.0/8", "label.a:b or -name:x", `{name == "x"}`} {
+	for _, q := range []string{
+		"name:h00", "h*", "fact.os:debian", "os:debian", "address:10.0.0.0/8", "label.a:b or -name:x", `{name == "x"}`,
+	} {
 		s.Refused(model.Conflict, why, s.create("x", q, "", secret("token")))
 		s.Refused(model.Conflict, why, s.create("x", q, "web"))
 	}
@@ -309,7 +330,10 @@ func TestMachineCannotChooseRoleWithSecret(t *testing.T) {
 	s.Do(put(env, secret("unread")))
 	s.Refused(model.Conflict, why, put(env, secret("color")))
 	s.Refused(model.Conflict, why, put(s.role("named"), secret("token")))
-	s.Refused(model.Conflict, why, put(s.role("named"), model.Setting{Key: "l", Link: "organizations/Demo/environments/Default/settings/unread"}))
+	s.Refused(model.Conflict, why, put(s.role("named"), model.Setting{
+		Key:  "l",
+		Link: "organizations/Demo/environments/Default/settings/unread",
+	}))
 	s.Refused(model.Conflict, why, s.checked(func(tx *state.Tx) error {
 		return orchestrate.PutFileContent(tx, s.Org, s.shop, "conf", []byte("${unread}"))
 	}))
@@ -321,7 +345,10 @@ func roleFleet(t *testing.T, hosts int) roleSite {
 	for first := 0; first < hosts; first += 100 {
 		s.Do(func(tx *state.Tx) error {
 			for i := first; i < min(first+100, hosts); i++ {
-				h, err := orchestrate.CreateHost(tx, s.Org, s.Env, model.Host{Name: fmt.Sprint("h", i), Labels: model.Labels{"role": fmt.Sprint("r", i%20)}})
+				h, err := orchestrate.CreateHost(tx, s.Org, s.Env, model.Host{
+					Name:   fmt.Sprint("h", i),
+					Labels: model.Labels{"role": fmt.Sprint("r", i%20)},
+				})
 				if err != nil {
 					return err
 				}
@@ -354,12 +381,15 @@ func (s roleSite) expectOnlyHostIsPlanned() {
 		}
 		commit, err := tx.Commit()
 		changes := state.Created[model.Change](tx)
-		if len(changes) != 1 || changes[0].HostID != s.IDs["h0"] || len(state.Created[model.DeferredPlan](tx)) > 0 || len(commit.Reads) > 100 {
-			s.T.Errorf("%d changes, %d deferred plans, %d reads", len(changes), len(state.Created[model.DeferredPlan](tx)), len(commit.Reads))
+		if len(changes) != 1 || changes[0].HostID != s.IDs["h0"] ||
+			len(state.Created[model.DeferredPlan](tx)) > 0 || len(commit.Reads) > 100 {
+			s.T.Errorf("%d changes, %d deferred plans, %d reads",
+				len(changes), len(state.Created[model.DeferredPlan](tx)), len(commit.Reads))
 		}
 		return err
 	})
-	if got := s.Rendered(s.IDs["h0"], "shop", "conf"); got != "c1" || len(document.UpcomingChanges(s.DB.Local(), s.Org, s.IDs["h20"])) > 0 {
+	if got := s.Rendered(s.IDs["h0"], "shop", "conf"); got != "c1" ||
+		len(document.UpcomingChanges(s.DB.Local(), s.Org, s.IDs["h20"])) > 0 {
 		s.T.Errorf("the file is %q, or another host awaits changes", got)
 	}
 }

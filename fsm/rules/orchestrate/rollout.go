@@ -19,11 +19,17 @@ const defaultBatch = "10%"
 
 // NewRollout returns the row of a rollout that begins now. It does not store it.
 func NewRollout(tx *state.Tx, orgID string) *model.RolloutRow {
-	return &model.RolloutRow{ID: strings.ToLower(model.NewID()[:12]), OrgID: orgID, Created: tx.Now(), Actor: tx.Actor(), Epoch: tx.Epoch()}
+	return &model.RolloutRow{
+		ID:      strings.ToLower(model.NewID()[:12]),
+		OrgID:   orgID,
+		Created: tx.Now(),
+		Actor:   tx.Actor(),
+		Epoch:   tx.Epoch(),
+	}
 }
 
-// SetWaves sets the waves of a new rollout. What the write did not ask for comes from the rollout that it replaces, and then, if it may
-// change several hosts, from the organization.
+// SetWaves sets the waves of a new rollout. What the write did not ask for comes from the rollout that it replaces, and
+// then, if it may change several hosts, from the organization.
 func SetWaves(r state.Reader, ro *model.RolloutRow, w model.Waves, several bool) {
 	var defaults model.Waves
 	if org, ok := state.Get[model.OrganizationRow](r, ro.OrgID); ok && several {
@@ -57,7 +63,8 @@ func SetWaves(r state.Reader, ro *model.RolloutRow, w model.Waves, several bool)
 	w.MaxFailures = cmp.Or(w.MaxFailures, defaults.MaxFailures)
 	// The changes of a site are held until all are planned, so that each host gets one.
 	w = completeWaves(w)
-	if w.Batch != model.BatchAll || w.Canary != "" || w.Verifies() || len(ro.Environments) > 0 || ro.Paced || (ro.Site != "" && ro.LastPlan != "") {
+	if w.Batch != model.BatchAll || w.Canary != "" || w.Verifies() || len(ro.Environments) > 0 ||
+		ro.Paced || (ro.Site != "" && ro.LastPlan != "") {
 		ro.Waves = w
 		ro.Active = true
 	}
@@ -87,17 +94,19 @@ func environmentWaves(r state.Reader, orgID string) map[string]model.Waves {
 // checkDefaultWaves returns Invalid if the waves cannot be the default of an organization or environment.
 func checkDefaultWaves(w model.Waves) error {
 	if w.Canary != "" {
-		return model.Errorf(model.Invalid, "waves: a canary cannot be the default, since no host is part of every write: name it with the write")
+		return model.Errorf(model.Invalid,
+			"waves: a canary cannot be the default, since no host is part of every write: name it with the write")
 	}
 	if w.Verifies() {
-		return model.Errorf(model.Invalid, "waves: a check or a soak cannot be the default, since none fits every write: give it with the write")
+		return model.Errorf(model.Invalid,
+			"waves: a check or a soak cannot be the default, since none fits every write: give it with the write")
 	}
 	return w.Validate()
 }
 
-// BeginRollout stores ro as the rollout of the changes that a transaction causes, and holds them back if it has waves. Call it after all
-// other writes. It returns false if there are no changes. Errors: Invalid (the write does not concern the canary), Conflict (it would
-// take a paused rollout along), Unavailable.
+// BeginRollout stores ro as the rollout of the changes that a transaction causes, and holds them back if it has waves.
+// Call it after all other writes. It returns false if there are no changes. Errors: Invalid (the write does not concern
+// the canary), Conflict (it would take a paused rollout along), Unavailable.
 func BeginRollout(tx *state.Tx, ro *model.RolloutRow, asked model.Waves) (bool, error) {
 	if err := supersedeActions(tx, ro.OrgID); err != nil {
 		return false, err
@@ -114,7 +123,8 @@ func BeginRollout(tx *state.Tx, ro *model.RolloutRow, asked model.Waves) (bool, 
 		return false, nil
 	}
 	if asked.Canary != "" && !concerns(tx, changes, plans, asked.Canary) {
-		return false, model.Errorf(model.Invalid, "canary: this write does not change that host: name one that a dry run lists")
+		return false, model.Errorf(model.Invalid,
+			"canary: this write does not change that host: name one that a dry run lists")
 	}
 	var err error
 	if ro.Edit, err = recordEdit(tx, ro.OrgID); err != nil {
@@ -162,7 +172,8 @@ func countHosts(changes []*model.Change, plans []*model.DeferredPlan) int {
 	return n
 }
 
-// EnlistOwn adds to a rollout the changes and deferred plans that a transaction has caused. The caller stores ro afterwards.
+// EnlistOwn adds to a rollout the changes and deferred plans that a transaction has caused. The caller stores ro
+// afterwards.
 func EnlistOwn(tx *state.Tx, ro *model.RolloutRow) error {
 	for _, p := range ownPlans(tx) {
 		edit := *p
@@ -182,30 +193,36 @@ func EnlistOwn(tx *state.Tx, ro *model.RolloutRow) error {
 
 // ownPlans returns the deferred plans of a transaction that send changes and belong to no rollout yet.
 func ownPlans(tx *state.Tx) []*model.DeferredPlan {
-	return slices.DeleteFunc(state.Created[model.DeferredPlan](tx), func(p *model.DeferredPlan) bool { return p.Unsent || p.Rollout != "" })
+	return slices.DeleteFunc(state.Created[model.DeferredPlan](tx), func(p *model.DeferredPlan) bool {
+		return p.Unsent || p.Rollout != ""
+	})
 }
 
 // ChangedHosts returns how many hosts a transaction may change. If it has deferred plans, that is more than one.
 func ChangedHosts(tx *state.Tx) int { return countHosts(OwnChanges(tx), ownPlans(tx)) }
 
-// OwnChanges returns, by number, the changes that a transaction has caused and that belong to no rollout yet. It leaves out those that
-// hosts get in this transaction for earlier writes.
+// OwnChanges returns, by number, the changes that a transaction has caused and that belong to no rollout yet. It leaves
+// out those that hosts get in this transaction for earlier writes.
 func OwnChanges(tx *state.Tx) []*model.Change {
 	own := map[string]bool{"": true}
 	for _, p := range state.Created[model.DeferredPlan](tx) {
 		own[p.Key()] = true
 	}
-	return agents.ByNumber(slices.DeleteFunc(state.Created[model.Change](tx), func(c *model.Change) bool { return !own[c.Rollout] }))
+	return agents.ByNumber(slices.DeleteFunc(state.Created[model.Change](tx), func(c *model.Change) bool {
+		return !own[c.Rollout]
+	}))
 }
 
 // concerns reports whether a host has one of the changes, or may get one from the plans.
 func concerns(tx *state.Tx, changes []*model.Change, plans []*model.DeferredPlan, hostID string) bool {
 	return slices.ContainsFunc(changes, func(c *model.Change) bool { return c.HostID == hostID }) ||
-		slices.ContainsFunc(plans, func(p *model.DeferredPlan) bool { return plan.NewScope(tx.Before(), tx, p).Affects(hostID, true) })
+		slices.ContainsFunc(plans, func(p *model.DeferredPlan) bool {
+			return plan.NewScope(tx.Before(), tx, p).Affects(hostID, true)
+		})
 }
 
-// checkNoLeak refuses a write in waves while an earlier one with other waves, or with none, is being planned. Its changes are
-// rendered from the newest description, so they would take this write along.
+// checkNoLeak refuses a write in waves while an earlier one with other waves, or with none, is being planned. Its
+// changes are rendered from the newest description, so they would take this write along.
 func checkNoLeak(tx *state.Tx, ro *model.RolloutRow) error {
 	if !ro.InWaves() || tx.IsDryRun() {
 		return nil
@@ -215,7 +232,8 @@ func checkNoLeak(tx *state.Tx, ro *model.RolloutRow) error {
 			continue
 		}
 		if earlier, ok := state.Get[model.RolloutRow](tx.Before(), p.Rollout); !ok || earlier.Waves != ro.Waves {
-			return model.Errorf(model.Unavailable, "an earlier write is still being planned, and would take this one along: try again in a moment")
+			return model.Errorf(model.Unavailable,
+				"an earlier write is still being planned, and would take this one along: try again in a moment")
 		}
 	}
 	return nil
@@ -223,7 +241,14 @@ func checkNoLeak(tx *state.Tx, ro *model.RolloutRow) error {
 
 // NewRolloutHost returns the row of a host that waits for its turn. It does not store it.
 func NewRolloutHost(ro *model.RolloutRow, h *model.HostRow) *model.RolloutHostRow {
-	return &model.RolloutHostRow{Rollout: ro.Key(), OrgID: ro.OrgID, HostID: h.ID, EnvID: h.EnvID(), Name: h.Name, State: model.RolloutPending}
+	return &model.RolloutHostRow{
+		Rollout: ro.Key(),
+		OrgID:   ro.OrgID,
+		HostID:  h.ID,
+		EnvID:   h.EnvID(),
+		Name:    h.Name,
+		State:   model.RolloutPending,
+	}
 }
 
 // enlist adds a new change to a rollout.
@@ -287,8 +312,8 @@ func applicationsOf(c *model.Change) (names []string) {
 	return names
 }
 
-// WithdrawChanges deletes the unsent changes of a host in a rollout. It also deletes the later changes of the same applications, since
-// they were rendered from the description that the host is not to get.
+// WithdrawChanges deletes the unsent changes of a host in a rollout. It also deletes the later changes of the same
+// applications, since they were rendered from the description that the host is not to get.
 func WithdrawChanges(tx *state.Tx, ro *model.RolloutRow, hostID string) error {
 	if err := CatchUp(tx, hostID); err != nil {
 		return err
@@ -315,8 +340,8 @@ func WithdrawChanges(tx *state.Tx, ro *model.RolloutRow, hostID string) error {
 	return agents.CompareApplied(tx, hostID)
 }
 
-// CheckNothingHeld returns Conflict if a later rollout holds back a change of an application that a host's rollout has changed. A revert
-// is rendered from the newest description, so it would take that change along.
+// CheckNothingHeld returns Conflict if a later rollout holds back a change of an application that a host's rollout has
+// changed. A revert is rendered from the newest description, so it would take that change along.
 func CheckNothingHeld(r state.Reader, row *model.RolloutHostRow) error {
 	for _, c := range state.List[model.Change](r, model.OpenChangesOf(row.HostID)) {
 		if c.Rollout == row.Rollout || c.OrderNum < row.First || c.Order != "" {
@@ -330,8 +355,11 @@ func CheckNothingHeld(r state.Reader, row *model.RolloutHostRow) error {
 		for _, own := range agents.ChangesOf(r, row) {
 			apps = append(apps, applicationsOf(lookup.WithTasks(r, own))...)
 		}
-		if apps == nil || slices.ContainsFunc(applicationsOf(lookup.WithTasks(r, c)), func(name string) bool { return slices.Contains(apps, name) }) {
-			return model.Errorf(model.Conflict, "the revert would take the later rollout %s to hosts that it has not reached: revert that one first, or let it end", later.ID)
+		if apps == nil || slices.ContainsFunc(applicationsOf(lookup.WithTasks(r, c)), func(name string) bool {
+			return slices.Contains(apps, name)
+		}) {
+			return model.Errorf(model.Conflict, "the revert would take the later rollout %s to hosts that it has not "+
+				"reached: revert that one first, or let it end", later.ID)
 		}
 	}
 	return nil

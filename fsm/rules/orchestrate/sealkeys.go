@@ -22,7 +22,12 @@ func SealKeyOf(r state.Reader, orgID string) (model.SealKey, error) {
 		return model.SealKey{}, nil
 	}
 	newest := d.Versions[len(d.Versions)-1]
-	doc := model.SealKey{ID: newest.ID, Created: model.FormatTime(newest.Created), ClusterKey: newest.By, Rotating: len(d.Versions) > 1}
+	doc := model.SealKey{
+		ID:         newest.ID,
+		Created:    model.FormatTime(newest.Created),
+		ClusterKey: newest.By,
+		Rotating:   len(d.Versions) > 1,
+	}
 	if keys, ok := state.Get[model.OrgKey](r, orgID); ok {
 		doc.Generation = keys.Public.Generation
 		doc.AgentsWithOldKeys = agents.AgentsWithOldKeys(r, orgID)
@@ -30,8 +35,8 @@ func SealKeyOf(r state.Reader, orgID string) (model.SealKey, error) {
 	return doc, nil
 }
 
-// RotateSealKey gives an organization a new data key, and new keys for its agents. A duty seals the existing rows again.
-// Errors: NotFound (the organization, or it has no key yet), Conflict (a rotation is in progress).
+// RotateSealKey gives an organization a new data key, and new keys for its agents. A duty seals the existing rows
+// again. Errors: NotFound (the organization, or it has no key yet), Conflict (a rotation is in progress).
 func RotateSealKey(tx *state.Tx, orgID string) (model.SealKey, error) {
 	if _, err := lookup.OrganizationByID(tx, orgID); err != nil {
 		return model.SealKey{}, err
@@ -45,8 +50,8 @@ func RotateSealKey(tx *state.Tx, orgID string) (model.SealKey, error) {
 	return SealKeyOf(tx, orgID)
 }
 
-// SealingKeyOf returns the public key to which the settings of an organization are sealed. The private keys are derived, so a snapshot from
-// before a rotation has them too. Error: NotFound.
+// SealingKeyOf returns the public key to which the settings of an organization are sealed. The private keys are
+// derived, so a snapshot from before a rotation has them too. Error: NotFound.
 func SealingKeyOf(r state.Reader, orgID string) (model.SealingKey, error) {
 	row, ok := state.Get[model.OrgKey](r, orgID)
 	if !ok {
@@ -63,10 +68,12 @@ func openSealed(tx *state.Tx, o model.Owner, key, text string) (json.RawMessage,
 		secrets = slices.Concat(row.Secrets, state.DeriveSecrets(tx, row.Seed))
 	}
 	state.Admit(tx, o.OrgID)
-	path := strings.SplitN(lookup.OwnerPath(tx, o)+"/settings/"+key, "/", 3) // the keys stand for the organization, whose name may change
+	// The keys stand for the organization, whose name may change.
+	path := strings.SplitN(lookup.OwnerPath(tx, o)+"/settings/"+key, "/", 3)
 	value, err := seal.OpenSetting(secrets, path[len(path)-1], text)
 	if err != nil {
-		return nil, model.Errorf(model.Invalid, "setting %q: sealed: %v: seal it for %s with muster setting seal", key, err, path[len(path)-1])
+		return nil, model.Errorf(model.Invalid, "setting %q: sealed: %v: seal it for %s with muster setting seal",
+			key, err, path[len(path)-1])
 	}
 	return model.ToJSON(value), nil
 }

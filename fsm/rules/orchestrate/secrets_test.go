@@ -22,7 +22,11 @@ func TestNoRowShowsARenderedSecret(t *testing.T) {
 	h := w.Host("h1")
 	w.Do(func(tx *state.Tx) error {
 		_, err := orchestrate.CreateSetting(tx, w.Owner(model.LevelOrganization, w.Org),
-			model.Setting{Key: "s", Value: json.RawMessage(`"` + marker + `"`), Schema: json.RawMessage(`{"type": "string", "secret": true}`)}, orchestrate.Trigger{})
+			model.Setting{
+				Key:    "s",
+				Value:  json.RawMessage(`"` + marker + `"`),
+				Schema: json.RawMessage(`{"type": "string", "secret": true}`),
+			}, orchestrate.Trigger{})
 		return err
 	})
 	w.Do(func(tx *state.Tx) error {
@@ -31,7 +35,8 @@ func TestNoRowShowsARenderedSecret(t *testing.T) {
 	})
 	rendered := "password = " + marker + "\n"
 	digest := w.Change(h).Tasks[4].Content
-	if got, ok := state.Content(w.DB.Local(), w.Org, digest); !ok || string(got) != rendered || digest != state.Digest([]byte(rendered)) {
+	if got, ok := state.Content(w.DB.Local(), w.Org, digest); !ok || string(got) != rendered ||
+		digest != state.Digest([]byte(rendered)) {
 		t.Fatalf("rendered %q, %v", got, ok)
 	}
 	rows := 0
@@ -42,7 +47,8 @@ func TestNoRowShowsARenderedSecret(t *testing.T) {
 			changes++
 		}
 		for _, s := range []string{marker, digest} {
-			if bytes.Contains(r.Value, []byte(s)) || strings.Contains(r.Key, s) || strings.Contains(strings.Join(r.Ranges, " "), s) {
+			if bytes.Contains(r.Value, []byte(s)) || strings.Contains(r.Key, s) ||
+				strings.Contains(strings.Join(r.Ranges, " "), s) {
 				t.Errorf("row %s %s shows it", r.Table, r.Key)
 			}
 		}

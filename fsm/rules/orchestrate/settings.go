@@ -29,7 +29,8 @@ func createSettings(tx *state.Tx, o model.Owner, docs []model.Setting) error {
 	return checkLinkCycles(tx, o, docs)
 }
 
-// settingWriter validates and stores settings of one owner. It is valid in a transaction as long as only settings are written.
+// settingWriter validates and stores settings of one owner. It is valid in a transaction as long as only settings are
+// written.
 type settingWriter struct {
 	owner     model.Owner
 	chain     plan.Chain
@@ -38,12 +39,17 @@ type settingWriter struct {
 	above     map[string][]string // sorted setting keys of the owners above, by their ids; nil: look up single settings
 }
 
-// manySettings is the number of settings from which on the keys of each owner above are read at once: that is one read to verify
-// instead of one per setting, but the write is repeated if any setting there is added or deleted at the same time.
+// manySettings is the number of settings from which on the keys of each owner above are read at once: that is one read
+// to verify instead of one per setting, but the write is repeated if any setting there is added or deleted at the same
+// time.
 const manySettings = 8
 
 func newSettingWriter(r state.Reader, o model.Owner) settingWriter {
-	return settingWriter{owner: o, chain: plan.ChainOf(r, o), templated: sync.OnceValue(func() []model.TemplatedRow { return lookup.TemplatedFor(r, o) })}
+	return settingWriter{
+		owner:     o,
+		chain:     plan.ChainOf(r, o),
+		templated: sync.OnceValue(func() []model.TemplatedRow { return lookup.TemplatedFor(r, o) }),
+	}
 }
 
 // readAbove loads the setting keys of the owners above.
@@ -72,8 +78,16 @@ func (p *settingWriter) put(tx *state.Tx, doc model.Setting, old *model.SettingR
 		return nil, err
 	}
 	row := &model.SettingRow{
-		Owner: p.owner, Name: doc.Key, Version: 1, Value: doc.Value, Link: doc.Link, Property: doc.Property, Schema: doc.Schema,
-		Hosts: doc.Hosts, Sealed: doc.Sealed, Generated: kept && old != nil && old.Generated && bytes.Equal(old.Value, doc.Value),
+		Owner:     p.owner,
+		Name:      doc.Key,
+		Version:   1,
+		Value:     doc.Value,
+		Link:      doc.Link,
+		Property:  doc.Property,
+		Schema:    doc.Schema,
+		Hosts:     doc.Hosts,
+		Sealed:    doc.Sealed,
+		Generated: kept && old != nil && old.Generated && bytes.Equal(old.Value, doc.Value),
 	}
 	if string(row.Schema) == "null" {
 		row.Schema = nil
@@ -87,13 +101,14 @@ func (p *settingWriter) put(tx *state.Tx, doc model.Setting, old *model.SettingR
 	return row, state.Put(tx, row)
 }
 
-// fillValue sets the value that hosts, generate, sealed or masks stand for. It reports whether no schema may be checked against it: the
-// sender may not know it, or it will change.
+// fillValue sets the value that hosts, generate, sealed or masks stand for. It reports whether no schema may be checked
+// against it: the sender may not know it, or it will change.
 func (p *settingWriter) fillValue(tx *state.Tx, doc *model.Setting, old *model.SettingRow) (unchecked bool, err error) {
 	if err := p.checkValueBesideSource(tx, doc, old); err != nil {
 		return false, err
 	}
-	if doc.Sealed != "" && len(doc.Value) > 0 && string(doc.Value) != lookup.Mask { // comparing them would let anybody test a guess
+	// comparing them would let anybody test a guess
+	if doc.Sealed != "" && len(doc.Value) > 0 && string(doc.Value) != lookup.Mask {
 		doc.Sealed = ""
 	}
 	switch {
@@ -116,25 +131,28 @@ func (p *settingWriter) fillValue(tx *state.Tx, doc *model.Setting, old *model.S
 	return false, nil
 }
 
-// checkValueBesideSource returns Invalid if a sender states a value and hosts or sealed, since one of them would be lost. Responses have both,
-// so it accepts a half that is unchanged, and the copy of another setting or version.
+// checkValueBesideSource returns Invalid if a sender states a value and hosts or sealed, since one of them would be
+// lost. Responses have both, so it accepts a half that is unchanged, and the copy of another setting or version.
 func (p *settingWriter) checkValueBesideSource(tx *state.Tx, doc *model.Setting, old *model.SettingRow) error {
 	if old == nil {
 		old = &model.SettingRow{}
 	}
 	switch {
 	case doc.Hosts+doc.Sealed == "", len(doc.Value) == 0, string(doc.Value) == lookup.Mask:
-	case doc.Version != 0 && (doc.Version != old.Version || (doc.UUID != "" && doc.UUID != old.ID)), isImporting(tx.Untracked(), p.owner.OrgID):
+	case doc.Version != 0 && (doc.Version != old.Version || (doc.UUID != "" && doc.UUID != old.ID)),
+		isImporting(tx.Untracked(), p.owner.OrgID):
 	case doc.Sealed != "" && doc.Sealed != old.Sealed:
 		return model.Errorf(model.Invalid, "setting %q has sealed and value: keep one", doc.Key)
-	case doc.Hosts != "" && (old.Hosts == "" || !sameJSON(doc.Value, old.Value)): // an old value that is no list may be a secret to guess
-		return model.Errorf(model.Invalid, "setting %q gets its value from hosts: leave out value, or to write one, leave out hosts", doc.Key)
+	case doc.Hosts != "" && (old.Hosts == "" || !sameJSON(doc.Value, old.Value)):
+		// An old value that is no list may be a secret to guess.
+		return model.Errorf(model.Invalid,
+			"setting %q gets its value from hosts: leave out value, or to write one, leave out hosts", doc.Key)
 	}
 	return nil
 }
 
-// keepSecret puts back the secrets for which the value has masks, and reports whether there were any. They stay secret, since their
-// sender may not be allowed to see them. Error: Invalid.
+// keepSecret puts back the secrets for which the value has masks, and reports whether there were any. They stay secret,
+// since their sender may not be allowed to see them. Error: Invalid.
 func (p *settingWriter) keepSecret(r state.Reader, doc *model.Setting, old *model.SettingRow) (bool, error) {
 	if !bytes.Contains(doc.Value, []byte(lookup.MaskText)) {
 		return false, nil
@@ -152,14 +170,17 @@ func (p *settingWriter) keepSecret(r state.Reader, doc *model.Setting, old *mode
 		doc.Schema = old.Schema
 	}
 	if !declared.Or(model.ParseSecrecy(doc.Schema)).Covers(previous) {
-		return false, model.Errorf(model.Invalid, "setting %q is secret: to make it public, send a value with the new schema", doc.Key)
+		return false, model.Errorf(model.Invalid, "setting %q is secret: to make it public, send a value with the new schema",
+			doc.Key)
 	}
 	doc.Value = value
 	return true, nil
 }
 
 // replaceSetting stores a setting, runs the handlers, and returns the new document.
-func replaceSetting(tx *state.Tx, o model.Owner, doc model.Setting, old *model.SettingRow, t Trigger) (model.Setting, error) {
+func replaceSetting(
+	tx *state.Tx, o model.Owner, doc model.Setting, old *model.SettingRow, t Trigger,
+) (model.Setting, error) {
 	var row *model.SettingRow
 	err := withHandlers(tx, o, []string{doc.Key}, t, func() (err error) {
 		at := newSettingWriter(tx, o)
@@ -171,7 +192,8 @@ func replaceSetting(tx *state.Tx, o model.Owner, doc model.Setting, old *model.S
 	if err != nil {
 		return model.Setting{}, err
 	}
-	made, _ := lookup.ShowSetting(row, lookup.ParameterSchema(tx, o, row.Name), lookup.Show{}) // no masking: the caller sent the value
+	// No masking: the caller sent the value.
+	made, _ := lookup.ShowSetting(row, lookup.ParameterSchema(tx, o, row.Name), lookup.Show{})
 	return made, nil
 }
 
@@ -192,14 +214,15 @@ func (p *settingWriter) checkNotFinal(r state.Reader, key string) error {
 			continue
 		}
 		if plan.IsFinal(row, p.chain.Templated) {
-			return model.Errorf(model.Conflict, "setting %q is final at %s: it cannot be overridden below", key, lookup.OwnerPath(r, above))
+			return model.Errorf(model.Conflict, "setting %q is final at %s: it cannot be overridden below",
+				key, lookup.OwnerPath(r, above))
 		}
 	}
 	return nil
 }
 
-// CreateSetting creates a setting and runs the handlers for its key. Errors: NotFound (the owner), Invalid, Conflict (it exists,
-// one above is final, the owner is locked).
+// CreateSetting creates a setting and runs the handlers for its key. Errors: NotFound (the owner), Invalid, Conflict
+// (it exists, one above is final, the owner is locked).
 func CreateSetting(tx *state.Tx, o model.Owner, doc model.Setting, t Trigger) (model.Setting, error) {
 	if err := checkOwner(tx, o); err != nil {
 		return model.Setting{}, err
@@ -210,8 +233,8 @@ func CreateSetting(tx *state.Tx, o model.Owner, doc model.Setting, t Trigger) (m
 	return replaceSetting(tx, o, doc, nil, t)
 }
 
-// UpdateSetting changes a setting and runs the handlers for its key, which cannot change. A masked secret keeps its value.
-// Errors: NotFound, Invalid, Conflict (one above is final, the owner is locked).
+// UpdateSetting changes a setting and runs the handlers for its key, which cannot change. A masked secret keeps its
+// value. Errors: NotFound, Invalid, Conflict (one above is final, the owner is locked).
 func UpdateSetting(tx *state.Tx, o model.Owner, key string, patch []byte, t Trigger) (model.Setting, error) {
 	if err := checkOwner(tx, o); err != nil {
 		return model.Setting{}, err
@@ -234,7 +257,8 @@ func UpdateSetting(tx *state.Tx, o model.Owner, key string, patch []byte, t Trig
 	}
 	replaceSource(&doc, sent)
 	if doc.Key != key {
-		return model.Setting{}, model.Errorf(model.Invalid, "the key of a setting cannot change: delete %q and create %q", key, doc.Key)
+		return model.Setting{}, model.Errorf(model.Invalid, "the key of a setting cannot change: delete %q and create %q",
+			key, doc.Key)
 	}
 	return replaceSetting(tx, o, doc, old, t)
 }
@@ -268,9 +292,9 @@ func DeleteSetting(tx *state.Tx, o model.Owner, key string, t Trigger) error {
 	})
 }
 
-// BulkSettings creates and updates the listed settings, and deletes the others unless noDelete. A handler for several keys runs
-// once. Masked secrets keep their values. Errors: NotFound (the owner), Invalid, Conflict (one above is final, the owner is
-// locked).
+// BulkSettings creates and updates the listed settings, and deletes the others unless noDelete. A handler for several
+// keys runs once. Masked secrets keep their values. Errors: NotFound (the owner), Invalid, Conflict (one above is
+// final, the owner is locked).
 func BulkSettings(tx *state.Tx, o model.Owner, docs []model.Setting, noDelete bool, t Trigger) error {
 	if err := checkOwner(tx, o); err != nil {
 		return err
@@ -330,7 +354,8 @@ func moveLinks(tx *state.Tx, orgID, was, is string) error {
 	return nil
 }
 
-// pointLinksIntoCopy changes the links that the transaction created: those that lead to or below the original lead into its copy.
+// pointLinksIntoCopy changes the links that the transaction created: those that lead to or below the original lead into
+// its copy.
 func pointLinksIntoCopy(tx *state.Tx, original, copied state.Row) error {
 	old := lookup.Path(tx, original)
 	is := lookup.Path(tx, copied)

@@ -57,10 +57,14 @@ func TestValuesMatchTheirSchemas(t *testing.T) {
 	ctx := w.Context(host, "one")
 	w.Do(set(org, `{"key": "port", "value": 9007199254740993}`))
 	w.Do(set(ctx, `{"key": "port", "value": "8080"}`)) // a string that reads as what is required
-	w.Refused(model.Invalid, `setting "port": the value does not match parameter "The port" of application "one": it must be at least 1`, set(ctx, `{"key": "port", "value": 0}`))
+	w.Refused(model.Invalid,
+		`setting "port": the value does not match parameter "The port" of application "one": it must be at least 1`,
+		set(ctx, `{"key": "port", "value": 0}`))
 	w.Refused(model.Invalid, "it is a string, and an integer is required", set(org, `{"key": "port", "value": "s3cret"}`))
-	w.Refused(model.Invalid, `setting "own": the value does not match its schema: it is a list, and a string is required`, set(org, `{"key": "own", "value": [1], "schema": {"type": "string"}}`))
-	w.Refused(model.Invalid, `setting "own": schema: type "text" is unknown`, set(org, `{"key": "own", "value": 1, "schema": {"type": "text"}}`))
+	w.Refused(model.Invalid, `setting "own": the value does not match its schema: it is a list, and a string is required`,
+		set(org, `{"key": "own", "value": [1], "schema": {"type": "string"}}`))
+	w.Refused(model.Invalid, `setting "own": schema: type "text" is unknown`,
+		set(org, `{"key": "own", "value": 1, "schema": {"type": "text"}}`))
 	w.Refused(model.Invalid, `parameter "The port": the value does not match the schema`, func(tx *state.Tx) error {
 		a, err := lookup.ByName[model.ApplicationRow](tx, w.Org, "one")
 		if err != nil {
@@ -74,8 +78,10 @@ func TestValuesMatchTheirSchemas(t *testing.T) {
 	w.Do(set(org, `{"key": "port", "value": "http"}`))
 	w.Refused(model.Invalid, "an integer is required", set(ctx, `{"key": "port", "value": "http"}`))
 	// The error names only what the host uses.
-	w.Refused(model.Invalid, `of application "two"`, set(w.Owner(model.LevelHost, w.Host("h2", "two")), `{"key": "port", "value": []}`))
-	w.Refused(model.Invalid, "of any application", set(w.Owner(model.LevelHost, w.Host("h3")), `{"key": "port", "value": []}`))
+	w.Refused(model.Invalid, `of application "two"`,
+		set(w.Owner(model.LevelHost, w.Host("h2", "two")), `{"key": "port", "value": []}`))
+	w.Refused(model.Invalid, "of any application",
+		set(w.Owner(model.LevelHost, w.Host("h3")), `{"key": "port", "value": []}`))
 }
 
 // A concurrent write of other keys is no conflict, unless the request deletes unlisted keys.
@@ -91,7 +97,8 @@ func TestBulkWritesOfOtherKeysAreNoConflict(t *testing.T) {
 			o := w.Owner(model.LevelEnvironment, w.Env)
 			one := func(key string) func(tx *state.Tx) error {
 				return func(tx *state.Tx) error {
-					return orchestrate.BulkSettings(tx, o, []model.Setting{{Key: key, Value: rulestest.Value("1")}}, test.noDelete, orchestrate.Trigger{Handlers: true})
+					return orchestrate.BulkSettings(tx, o, []model.Setting{{Key: key, Value: rulestest.Value("1")}},
+						test.noDelete, orchestrate.Trigger{Handlers: true})
 				}
 			}
 			tries := 0
@@ -127,11 +134,17 @@ func TestTheMaskOfASecretChangesNothing(t *testing.T) {
 	masked := rulestest.Value(`"********"`)
 	w.Do(func(tx *state.Tx) error {
 		for _, key := range []string{"own", "pass", "open"} {
-			if _, err := orchestrate.UpdateSetting(tx, o, key, []byte(`{"value":"********"}`), orchestrate.Trigger{}); err != nil {
+			if _, err := orchestrate.UpdateSetting(tx, o, key, []byte(`{"value":"********"}`),
+				orchestrate.Trigger{}); err != nil {
 				return err
 			}
 		}
-		return orchestrate.BulkSettings(tx, o, []model.Setting{{Key: "own", Value: masked, Schema: rulestest.Value(`{"secret":true}`)}}, true, orchestrate.Trigger{})
+		return orchestrate.BulkSettings(tx, o,
+			[]model.Setting{{
+				Key:    "own",
+				Value:  masked,
+				Schema: rulestest.Value(`{"secret":true}`),
+			}}, true, orchestrate.Trigger{})
 	})
 	for key, want := range map[string]string{"own": `"deep"`, "pass": `"deep"`, "open": string(masked)} {
 		if s, err := lookup.GetSetting(w.DB.Local(), o, key, lookup.Show{}); err != nil || string(s.Value) != want {
@@ -151,7 +164,8 @@ func TestErrorsOfSchemas(t *testing.T) {
 		`{"pattern":"("}`:           `setting "k": schema: /pattern: it is not of the format regex`,
 	} {
 		w.Refused(model.Invalid, want, func(tx *state.Tx) error {
-			_, err := orchestrate.CreateSetting(tx, o, model.Setting{Key: "k", Value: rulestest.Value("1"), Schema: rulestest.Value(schema)}, orchestrate.Trigger{})
+			_, err := orchestrate.CreateSetting(tx, o,
+				model.Setting{Key: "k", Value: rulestest.Value("1"), Schema: rulestest.Value(schema)}, orchestrate.Trigger{})
 			return err
 		})
 	}
@@ -165,7 +179,8 @@ func TestSettingsOfALockedDistribution(t *testing.T) {
 		w.Do(func(tx *state.Tx) error { return orchestrate.LockDistribution(tx, w.Org, o.ID, locked) })
 	}
 	w.Do(func(tx *state.Tx) error {
-		d, err := orchestrate.CreateDistribution(tx, w.Org, model.Distribution{Name: "os", Settings: []model.Setting{{Key: "k", Value: rulestest.Value("1")}}}, "")
+		d, err := orchestrate.CreateDistribution(tx, w.Org,
+			model.Distribution{Name: "os", Settings: []model.Setting{{Key: "k", Value: rulestest.Value("1")}}}, "")
 		if err == nil {
 			o = lookup.OwnerOf(d)
 		}

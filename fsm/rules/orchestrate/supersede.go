@@ -15,10 +15,14 @@ import (
 
 // OpenActions returns the active rollouts of actions that write something in the description of their hosts.
 func OpenActions(r state.Reader, orgID string) []*model.RolloutRow {
-	return slices.DeleteFunc(state.List[model.RolloutRow](r, model.ActiveRolloutsOf(orgID)), func(ro *model.RolloutRow) bool { return len(ro.Subjects) == 0 })
+	return slices.DeleteFunc(state.List[model.RolloutRow](r, model.ActiveRolloutsOf(orgID)),
+		func(ro *model.RolloutRow) bool {
+			return len(ro.Subjects) == 0
+		})
 }
 
-// Supersede makes those of the rollouts skip a host that wait to write one of the subjects there. by names the later write.
+// Supersede makes those of the rollouts skip a host that wait to write one of the subjects there. by names the later
+// write.
 func Supersede(tx *state.Tx, rollouts []*model.RolloutRow, hostID string, subjects []string, by string) error {
 	for _, ro := range rollouts {
 		if !slices.ContainsFunc(ro.Subjects, func(s string) bool { return slices.Contains(subjects, s) }) {
@@ -88,7 +92,11 @@ func writtenSubjects(tx *state.Tx) map[string][]string {
 		s := cmp.Or(c.New, c.Old)
 		add(s.Owner.ID, s.Owner.Level == model.LevelHost, model.HostAction{Action: "set", Key: s.Name})
 		if ctx, ok := state.Get[model.ContextRow](r, s.Owner.ID); ok {
-			add(ctx.HostID, true, model.HostAction{Action: "set", Application: lookup.ApplicationName(r, ctx.AppID), Key: s.Name})
+			add(ctx.HostID, true, model.HostAction{
+				Action:      "set",
+				Application: lookup.ApplicationName(r, ctx.AppID),
+				Key:         s.Name,
+			})
 		}
 	}
 	for _, c := range state.Changed[model.ContextRow](tx) {
@@ -97,7 +105,11 @@ func writtenSubjects(tx *state.Tx) map[string][]string {
 		whole := c.Old == nil || c.New == nil
 		add(ctx.HostID, whole, model.HostAction{Action: "install", Application: app})
 		if !whole {
-			add(ctx.HostID, true, model.HostAction{Action: "configure", Application: app, Services: switchedServices(c.Old, c.New)})
+			add(ctx.HostID, true, model.HostAction{
+				Action:      "configure",
+				Application: app,
+				Services:    switchedServices(c.Old, c.New),
+			})
 		}
 	}
 	for _, c := range state.Changed[model.HostRow](tx) {
@@ -131,5 +143,7 @@ func switchedServices(a, b *model.ContextRow) []model.ServiceSwitch {
 	in := func(ctx *model.ContextRow, s model.ServiceSwitch) bool {
 		return slices.ContainsFunc(ctx.Services, func(other model.ServiceSwitch) bool { return reflect.DeepEqual(s, other) })
 	}
-	return slices.DeleteFunc(slices.Concat(a.Services, b.Services), func(s model.ServiceSwitch) bool { return in(a, s) && in(b, s) })
+	return slices.DeleteFunc(slices.Concat(a.Services, b.Services), func(s model.ServiceSwitch) bool {
+		return in(a, s) && in(b, s)
+	})
 }

@@ -24,7 +24,8 @@ func Suspend(tx *state.Tx, org *model.OrganizationRow, reason string) (model.Sus
 	}
 	o.Suspended = &s
 	o.Version = o.Version + 1
-	return s, cmp.Or(state.Put(tx, &o), notify.Log(tx, model.NotificationLogOf(o.ID), "", "", "the organization was suspended: "+reason))
+	return s, cmp.Or(state.Put(tx, &o),
+		notify.Log(tx, model.NotificationLogOf(o.ID), "", "", "the organization was suspended: "+reason))
 }
 
 // Resume ends the suspension of an organization. Error: Conflict (it is not suspended).

@@ -17,17 +17,20 @@ const (
 	hashed          // in clear, since only digests of secrets are stored, but masked by the tools that inspect a data directory
 )
 
-// Tables returns all tables. Rows of organizations produce events and audit records. Settings and applications are sealed as a
-// whole, since a parameter may become secret later.
+// Tables returns all tables. Rows of organizations produce events and audit records. Settings and applications are
+// sealed as a whole, since a parameter may become secret later.
 func Tables() []state.TableDef {
 	return state.WithPaths(append(tables(), fleetTables()...), lookup.URLPath)
 }
 
 func tables() []state.TableDef {
 	return []state.TableDef{
-		objects[model.ApplicationKeyRow](inClear), applications(), objects[model.RpmModuleRow](inClear), objects[model.GitRow](sealed),
-		objects[model.DistributionRow](sealed), objects[model.PlatformRow](sealed), objects[model.EnvironmentRow](inClear), objects[model.HostRow](inClear),
-		objects[model.HostgroupRow](inClear), objects[model.OrchestrationRow](sealed), objects[model.JobRow](sealed), objects[model.WebhookRow](sealed),
+		objects[model.ApplicationKeyRow](inClear), applications(),
+		objects[model.RpmModuleRow](inClear), objects[model.GitRow](sealed),
+		objects[model.DistributionRow](sealed), objects[model.PlatformRow](sealed),
+		objects[model.EnvironmentRow](inClear), objects[model.HostRow](inClear),
+		objects[model.HostgroupRow](inClear), objects[model.OrchestrationRow](sealed),
+		objects[model.JobRow](sealed), objects[model.WebhookRow](sealed),
 		objects[model.NotificationRow](sealed), objects[model.PipelineRow](inClear),
 
 		ofOrganization(sealed, state.AuditContent, func(o *model.OrganizationRow) string { return o.ID }),
@@ -46,15 +49,29 @@ func tables() []state.TableDef {
 		ofOrganization(sealed, state.AuditNothing, func(w *model.MachineWork) string { return w.OrgID }),
 
 		// The inventory produces no events: one run changes the documents of thousands of hosts.
-		internal(sealed, state.TableOptions[model.DocumentRow]{Sealed: func(_ state.Reader, d *model.DocumentRow) string { return d.OrgID }}),
-		internal(sealed, onDisk(state.TableOptions[model.DocumentHistory]{Sealed: func(_ state.Reader, h *model.DocumentHistory) string { return h.OrgID }})),
-		internal(sealed, state.TableOptions[model.FactsRow]{Sealed: func(_ state.Reader, f *model.FactsRow) string { return f.OrgID }}),
-		internal(sealed, onDisk(state.TableOptions[model.DocumentVersionRow]{Sealed: func(_ state.Reader, v *model.DocumentVersionRow) string { return v.OrgID }})),
-		internal(sealed, state.TableOptions[model.HypervisorRow]{Sealed: func(_ state.Reader, h *model.HypervisorRow) string { return h.OrgID }}),
-		internal(sealed, onDisk(state.TableOptions[model.RunAnswers]{Sealed: func(_ state.Reader, a *model.RunAnswers) string { return a.OrgID }})),
+		internal(sealed, state.TableOptions[model.DocumentRow]{
+			Sealed: func(_ state.Reader, d *model.DocumentRow) string { return d.OrgID },
+		}),
+		internal(sealed, onDisk(state.TableOptions[model.DocumentHistory]{
+			Sealed: func(_ state.Reader, h *model.DocumentHistory) string { return h.OrgID },
+		})),
+		internal(sealed, state.TableOptions[model.FactsRow]{
+			Sealed: func(_ state.Reader, f *model.FactsRow) string { return f.OrgID },
+		}),
+		internal(sealed, onDisk(state.TableOptions[model.DocumentVersionRow]{
+			Sealed: func(_ state.Reader, v *model.DocumentVersionRow) string { return v.OrgID },
+		})),
+		internal(sealed, state.TableOptions[model.HypervisorRow]{
+			Sealed: func(_ state.Reader, h *model.HypervisorRow) string { return h.OrgID },
+		}),
+		internal(sealed, onDisk(state.TableOptions[model.RunAnswers]{
+			Sealed: func(_ state.Reader, a *model.RunAnswers) string { return a.OrgID },
+		})),
 		define(sealed, state.TableOptions[model.RunRow]{
-			OnDisk: true, Open: []string{model.OpenRuns},
-			Audit: state.AuditContent, Masked: []string{"selector", "hosts", "answered", "failed"},
+			OnDisk: true,
+			Open:   []string{model.OpenRuns},
+			Audit:  state.AuditContent,
+			Masked: []string{"selector", "hosts", "answered", "failed"},
 			Sealed: func(_ state.Reader, r *model.RunRow) string { return r.OrgID },
 		}),
 		define(inClear, state.TableOptions[model.DesignRow]{Audit: state.AuditContent}),
@@ -67,17 +84,39 @@ func tables() []state.TableDef {
 		define(hashed, state.TableOptions[model.FileLinkRow]{}),
 
 		// Internal tables.
-		internal(sealed, onDisk(state.TableOptions[model.Change]{Event: changeEvent, Sealed: func(_ state.Reader, c *model.Change) string { return c.OrgID }}, model.OpenChanges)),
+		internal(sealed, onDisk(state.TableOptions[model.Change]{
+			Event:  changeEvent,
+			Sealed: func(_ state.Reader, c *model.Change) string { return c.OrgID },
+		}, model.OpenChanges)),
 		internal(inClear, state.TableOptions[model.Presence]{Event: presenceEvent}),
-		internal(sealed, state.TableOptions[model.OrgKey]{Sealed: func(_ state.Reader, k *model.OrgKey) string { return k.OrgID }}),
-		internal(sealed, state.TableOptions[model.DeferredPlan]{Sealed: func(_ state.Reader, p *model.DeferredPlan) string { return p.OrgID }}),
-		internal(sealed, onDisk(state.TableOptions[model.RolloutRow]{Event: rolloutEvent, Sealed: func(_ state.Reader, r *model.RolloutRow) string { return r.OrgID }}, model.ActiveRollouts)),
-		internal(sealed, onDisk(state.TableOptions[model.RolloutHostRow]{Sealed: func(_ state.Reader, h *model.RolloutHostRow) string { return h.OrgID }}, model.OpenRolloutHostsOf(""))),
-		internal(sealed, onDisk(state.TableOptions[model.ExecutionRow]{Sealed: func(_ state.Reader, e *model.ExecutionRow) string { return e.OrgID }}, model.OpenExecutions)),
-		internal(sealed, onDisk(state.TableOptions[model.PipelineRunRow]{Sealed: func(_ state.Reader, p *model.PipelineRunRow) string { return p.OrgID }}, model.ActiveRollouts)),
-		internal(sealed, state.TableOptions[model.AppliedRow]{Sealed: func(_ state.Reader, a *model.AppliedRow) string { return a.OrgID }}),
-		internal(sealed, onDisk(state.TableOptions[model.MachineTimeline]{Sealed: func(_ state.Reader, t *model.MachineTimeline) string { return t.OrgID }})),
-		internal(sealed, onDisk(state.TableOptions[model.HostSessionRow]{Sealed: func(_ state.Reader, s *model.HostSessionRow) string { return s.OrgID }}, model.UnclosedHostSessions, model.OpenSessionsOfHost(""))),
+		internal(sealed, state.TableOptions[model.OrgKey]{
+			Sealed: func(_ state.Reader, k *model.OrgKey) string { return k.OrgID },
+		}),
+		internal(sealed, state.TableOptions[model.DeferredPlan]{
+			Sealed: func(_ state.Reader, p *model.DeferredPlan) string { return p.OrgID },
+		}),
+		internal(sealed, onDisk(state.TableOptions[model.RolloutRow]{
+			Event:  rolloutEvent,
+			Sealed: func(_ state.Reader, r *model.RolloutRow) string { return r.OrgID },
+		}, model.ActiveRollouts)),
+		internal(sealed, onDisk(state.TableOptions[model.RolloutHostRow]{
+			Sealed: func(_ state.Reader, h *model.RolloutHostRow) string { return h.OrgID },
+		}, model.OpenRolloutHostsOf(""))),
+		internal(sealed, onDisk(state.TableOptions[model.ExecutionRow]{
+			Sealed: func(_ state.Reader, e *model.ExecutionRow) string { return e.OrgID },
+		}, model.OpenExecutions)),
+		internal(sealed, onDisk(state.TableOptions[model.PipelineRunRow]{
+			Sealed: func(_ state.Reader, p *model.PipelineRunRow) string { return p.OrgID },
+		}, model.ActiveRollouts)),
+		internal(sealed, state.TableOptions[model.AppliedRow]{
+			Sealed: func(_ state.Reader, a *model.AppliedRow) string { return a.OrgID },
+		}),
+		internal(sealed, onDisk(state.TableOptions[model.MachineTimeline]{
+			Sealed: func(_ state.Reader, t *model.MachineTimeline) string { return t.OrgID },
+		})),
+		internal(sealed, onDisk(state.TableOptions[model.HostSessionRow]{
+			Sealed: func(_ state.Reader, s *model.HostSessionRow) string { return s.OrgID },
+		}, model.UnclosedHostSessions, model.OpenSessionsOfHost(""))),
 		internal(sealed, state.TableOptions[model.LoginKeys]{}),
 		ofOrganization(sealed, state.AuditNothing, func(r *model.StoredRequestRow) string { return r.OrgID }),
 		internal(inClear, state.TableOptions[model.GateUseRow]{}),
@@ -136,8 +175,8 @@ func objectOptions[T any, P namedRow[T]](how storage) state.TableOptions[T] {
 	return o
 }
 
-// ofOrganization defines a table whose rows belong to organizations. A row without one is refused, since it would bypass the separation of
-// tenants.
+// ofOrganization defines a table whose rows belong to organizations. A row without one is refused, since it would
+// bypass the separation of tenants.
 func ofOrganization[T any, P row[T]](how storage, audit state.Audit, org func(*T) string) state.TableDef {
 	return state.Define[T, P](organizationOptions[T, P](how, audit, org))
 }
@@ -162,14 +201,16 @@ func organizationOptions[T any, P row[T]](how storage, audit state.Audit, org fu
 
 // quotas defines the table of quotas. Its rows do not count as stored, so a quota that is used up can be raised.
 func quotas() state.TableDef {
-	o := organizationOptions[model.QuotaRow](inClear, state.AuditContent, func(q *model.QuotaRow) string { return q.OrgID })
+	o := organizationOptions[model.QuotaRow](inClear, state.AuditContent,
+		func(q *model.QuotaRow) string { return q.OrgID })
 	o.Unmetered = true
 	return state.Define(o)
 }
 
 // complianceErrors defines the table of compliance errors. Their events say what differs.
 func complianceErrors() state.TableDef {
-	o := organizationOptions[model.ComplianceRow](sealed, state.AuditName, func(c *model.ComplianceRow) string { return c.OrgID })
+	o := organizationOptions[model.ComplianceRow](sealed, state.AuditName,
+		func(c *model.ComplianceRow) string { return c.OrgID })
 	o.Note = func(r state.Reader, c *model.ComplianceRow) string {
 		return document.EventNote(r, c.HostID, c.Sync, c.Message)
 	}
@@ -178,7 +219,8 @@ func complianceErrors() state.TableDef {
 
 // waivers defines the table of waivers. The digests of what they cover could reveal a short secret.
 func waivers() state.TableDef {
-	o := organizationOptions[model.WaiverRow](sealed, state.AuditContent, func(w *model.WaiverRow) string { return w.OrgID })
+	o := organizationOptions[model.WaiverRow](sealed, state.AuditContent,
+		func(w *model.WaiverRow) string { return w.OrgID })
 	o.Masked = []string{"covers"}
 	o.Note = func(r state.Reader, w *model.WaiverRow) string {
 		return document.EventNote(r, w.HostID, model.SyncWaived, agents.OriginOf(r, &w.HostResource).ID()+": "+w.String())
@@ -188,7 +230,8 @@ func waivers() state.TableDef {
 
 // questions defines the table of questions about drift. Their events have the question or its answer.
 func questions() state.TableDef {
-	o := organizationOptions[model.QuestionRow](inClear, state.AuditContent, func(q *model.QuestionRow) string { return q.OrgID })
+	o := organizationOptions[model.QuestionRow](inClear, state.AuditContent,
+		func(q *model.QuestionRow) string { return q.OrgID })
 	o.Note = func(r state.Reader, q *model.QuestionRow) string {
 		return document.EventNote(r, q.HostID, "", agents.OriginOf(r, &q.HostResource).ID()+": "+q.String())
 	}
@@ -197,7 +240,8 @@ func questions() state.TableDef {
 
 // notApplied defines the table of the hosts whose description is ahead of their machine. Their events name resources.
 func notApplied() state.TableDef {
-	o := organizationOptions[model.NotAppliedRow](sealed, state.AuditNothing, func(n *model.NotAppliedRow) string { return n.OrgID })
+	o := organizationOptions[model.NotAppliedRow](sealed, state.AuditNothing,
+		func(n *model.NotAppliedRow) string { return n.OrgID })
 	o.Note = func(r state.Reader, n *model.NotAppliedRow) string {
 		return document.EventNote(r, n.HostID, model.SyncNotApplied, n.Message)
 	}
@@ -217,8 +261,8 @@ func internal[T any, P row[T]](how storage, o state.TableOptions[T]) state.Table
 	return define[T, P](how, o)
 }
 
-// define defines a table. How its rows are stored has no default, so that no secret is stored in clear by omission. Sealed rows
-// belong to the site unless o names another domain.
+// define defines a table. How its rows are stored has no default, so that no secret is stored in clear by omission.
+// Sealed rows belong to the site unless o names another domain.
 func define[T any, P row[T]](how storage, o state.TableOptions[T]) state.TableDef {
 	o.Secret = how != inClear
 	if how != sealed {
@@ -232,7 +276,8 @@ func define[T any, P row[T]](how storage, o state.TableOptions[T]) state.TableDe
 // userEvent names no organization, since users belong to none.
 func userEvent(_ state.Reader, u *model.UserRow) (org, object string, ok bool) { return "", u.ID, true }
 
-// changeEvent finds the organization by the host. If the host is deleted in the same transaction, its own event suffices.
+// changeEvent finds the organization by the host. If the host is deleted in the same transaction, its own event
+// suffices.
 func changeEvent(r state.Reader, c *model.Change) (org, object string, ok bool) {
 	h, ok := state.Get[model.HostRow](r, c.HostID)
 	if !ok {

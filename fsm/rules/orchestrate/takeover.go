@@ -18,10 +18,12 @@ import (
 
 // Two rules keep work that is out of date from hosts:
 //
-//   - A change takes over the waiting changes that it corrects, and those of the same application in between (takeOver).
+//   - A change takes over the waiting changes that it corrects, and those of the same application in between
+//     (takeOver).
 //   - A write that takes another rollout's edit to hosts keeps the limits of that rollout (inheritWaves).
 
-// corrects reports whether a change writes one of the Keys of an earlier change of its application again, and whether it writes all.
+// corrects reports whether a change writes one of the Keys of an earlier change of its application again, and whether
+// it writes all.
 func corrects(c *model.Change, earlier []string) (some, all bool) {
 	many := func(key string) string { // what stands for it among too many
 		if strings.HasPrefix(key, model.KeyResource) {
@@ -39,8 +41,8 @@ func corrects(c *model.Change, earlier []string) (some, all bool) {
 	return some, all
 }
 
-// unsentBefore returns, with their tasks, the unsent changes that c's application has before c. The turn of the first n has
-// come. An offline host gets the programs of all its changes one by one, as the contract says.
+// unsentBefore returns, with their tasks, the unsent changes that c's application has before c. The turn of the first n
+// has come. An offline host gets the programs of all its changes one by one, as the contract says.
 func unsentBefore(r state.Reader, c *model.Change) (earlier []*model.Change, n int) {
 	open := agents.ByNumber(state.List[model.Change](r, model.OpenChangesOf(c.HostID)))
 	if len(open) == 0 || open[0].OrderNum >= c.OrderNum {
@@ -70,15 +72,17 @@ func replacedHost(r state.Reader, ro *model.RolloutRow, hostID string) *model.Ro
 	if ro.Replaces == "" || ro.Action != nil {
 		return nil
 	}
-	if old, ok := state.Get[model.RolloutRow](r, model.RolloutKey(ro.OrgID, ro.Replaces)); ok && ofSameSite(ro, old) { // see takeOverSite
+	// see takeOverSite
+	if old, ok := state.Get[model.RolloutRow](r, model.RolloutKey(ro.OrgID, ro.Replaces)); ok && ofSameSite(ro, old) {
 		return nil
 	}
 	row, _ := state.Get[model.RolloutHostRow](r, model.RolloutHostKey(model.RolloutKey(ro.OrgID, ro.Replaces), hostID))
 	return row
 }
 
-// outdated returns the unsent changes that c would take over: from the first waiting one that it corrects, or from those of the rollout
-// that ro replaces. The later ones were rendered from the same description, so they are out of date, too.
+// outdated returns the unsent changes that c would take over: from the first waiting one that it corrects, or from
+// those of the rollout that ro replaces. The later ones were rendered from the same description, so they are out of
+// date, too.
 func outdated(r state.Reader, ro *model.RolloutRow, c *model.Change) []*model.Change {
 	earlier, due := unsentBefore(r, c)
 	old := replacedHost(r, ro, c.HostID)
@@ -88,11 +92,15 @@ func outdated(r state.Reader, ro *model.RolloutRow, c *model.Change) []*model.Ch
 		if !some && (old == nil || e.OrderNum < old.First) {
 			continue
 		}
-		for some && i > due && !earlier[i-1].Created.Before(writtenAt(r, e)) { // a deferred plan has rendered it after that write
+		// A deferred plan has rendered it after that write.
+		for some && i > due && !earlier[i-1].Created.Before(writtenAt(r, e)) {
 			i--
 		}
-		return slices.DeleteFunc(earlier[i:], func(e *model.Change) bool { // a paused restart has nothing that could be out of date
-			return agents.HeldBack(r, e) != "" && len(e.Keys) == 0 && !slices.ContainsFunc(e.Tasks, func(t model.Task) bool { return t.Monitor != nil || t.Content+t.Fail != "" })
+		// A paused restart has nothing that could be out of date.
+		return slices.DeleteFunc(earlier[i:], func(e *model.Change) bool {
+			return agents.HeldBack(r, e) != "" && len(e.Keys) == 0 && !slices.ContainsFunc(e.Tasks, func(t model.Task) bool {
+				return t.Monitor != nil || t.Content+t.Fail != ""
+			})
 		})
 	}
 	return nil
@@ -106,7 +114,8 @@ func writtenAt(r state.Reader, c *model.Change) time.Time {
 	return c.Created
 }
 
-// mayTake reports whether a change of ro may take over an earlier one: it replaces all of it, or keeps the limits of its rollout.
+// mayTake reports whether a change of ro may take over an earlier one: it replaces all of it, or keeps the limits of
+// its rollout.
 func mayTake(r state.Reader, ro *model.RolloutRow, c, earlier *model.Change) bool {
 	if _, all := corrects(c, earlier.Keys); all || agents.HeldBack(r, earlier) == "" {
 		return true
@@ -115,15 +124,16 @@ func mayTake(r state.Reader, ro *model.RolloutRow, c, earlier *model.Change) boo
 	return other.ID == ro.ID || other.ID == ro.Replaces || slices.Contains(ro.Carries, other.ID)
 }
 
-// takeOver merges the outdated changes into c, so that the host never gets the state in between. It returns false if c reverts something
-// that never reached the host.
+// takeOver merges the outdated changes into c, so that the host never gets the state in between. It returns false if c
+// reverts something that never reached the host.
 func takeOver(tx *state.Tx, ro *model.RolloutRow, queued *model.Change) (needed bool, err error) {
 	old := replacedHost(tx, ro, queued.HostID)
 	if old == nil && len(state.Keys[model.Change](tx.Untracked(), model.OpenChangesOf(queued.HostID))) < 2 {
 		return true, nil
 	}
 	c := lookup.WithTasks(tx, queued)
-	if earlier, due := unsentBefore(tx.Untracked(), c); old == nil && due == len(earlier) { // results of agents must not conflict with the write
+	// results of agents must not conflict with the write
+	if earlier, due := unsentBefore(tx.Untracked(), c); old == nil && due == len(earlier) {
 		return true, nil
 	}
 	taken := outdated(tx, ro, c)
@@ -157,8 +167,11 @@ func takeOver(tx *state.Tx, ro *model.RolloutRow, queued *model.Change) (needed 
 	return true, err
 }
 
-// remainingWork returns the tasks that failed on a host in the rollout that ro corrects, and whether the host needs c. old may be nil.
-func remainingWork(tx *state.Tx, ro *model.RolloutRow, old *model.RolloutHostRow, c *model.Change) (lists [][]model.Task, needed bool, err error) {
+// remainingWork returns the tasks that failed on a host in the rollout that ro corrects, and whether the host needs c.
+// old may be nil.
+func remainingWork(
+	tx *state.Tx, ro *model.RolloutRow, old *model.RolloutHostRow, c *model.Change,
+) (lists [][]model.Task, needed bool, err error) {
 	if old == nil {
 		return nil, true, nil
 	}
@@ -187,16 +200,19 @@ func remainingWork(tx *state.Tx, ro *model.RolloutRow, old *model.RolloutHostRow
 	return lists, needed, nil
 }
 
-// sampleChanges returns, with their tasks, the changes of a write on hosts that other rollouts have not reached. For a deferred plan it
-// plans one host for each combination of such rollouts.
-func sampleChanges(tx *state.Tx, orgID string, changes []*model.Change, plans []*model.DeferredPlan) (samples []*model.Change) {
+// sampleChanges returns, with their tasks, the changes of a write on hosts that other rollouts have not reached. For a
+// deferred plan it plans one host for each combination of such rollouts.
+func sampleChanges(
+	tx *state.Tx, orgID string, changes []*model.Change, plans []*model.DeferredPlan,
+) (samples []*model.Change) {
 	r := tx.Untracked()
 	for _, c := range changes {
 		if unreachedBy(r, c.HostID) != "" {
 			samples = append(samples, lookup.WithTasks(r, c))
 		}
 	}
-	if len(plans) == 0 || len(state.Keys[model.RolloutRow](r, model.ActiveRolloutsOf(orgID)))+len(state.Keys[model.AppliedRow](r, model.WithdrawnOf(orgID))) == 0 {
+	if len(plans) == 0 || len(state.Keys[model.RolloutRow](r, model.ActiveRolloutsOf(orgID)))+
+		len(state.Keys[model.AppliedRow](r, model.WithdrawnOf(orgID))) == 0 {
 		return samples
 	}
 	for _, p := range plans {
@@ -209,14 +225,21 @@ func sampleChanges(tx *state.Tx, orgID string, changes []*model.Change, plans []
 			}
 			if d := scope.Draft(r, ctx); len(d.Tasks) > 0 {
 				seen[ctx.AppID+others] = true
-				samples = append(samples, &model.Change{OrgID: orgID, HostID: ctx.HostID, OrderNum: math.MaxInt, Tasks: d.Tasks, Keys: d.Keys})
+				samples = append(samples, &model.Change{
+					OrgID:    orgID,
+					HostID:   ctx.HostID,
+					OrderNum: math.MaxInt,
+					Tasks:    d.Tasks,
+					Keys:     d.Keys,
+				})
 			}
 		}
 	}
 	return samples
 }
 
-// unreachedBy returns a string that names the rollouts whose changes a host has not been sent, or has withdrawn. It is "" without any.
+// unreachedBy returns a string that names the rollouts whose changes a host has not been sent, or has withdrawn. It is
+// "" without any.
 func unreachedBy(r state.Reader, hostID string) (names string) {
 	for _, c := range agents.ByNumber(state.List[model.Change](r, model.OpenChangesOf(hostID))) {
 		if c.Order == "" && c.Rollout != "" {
@@ -231,14 +254,17 @@ func unreachedBy(r state.Reader, hostID string) (names string) {
 	return names
 }
 
-// replaceCorrected makes ro the correction of an earlier edit of the same application, setting or site: of the oldest that has stopped, or
-// else of one that has a waiting change which ro corrects.
+// replaceCorrected makes ro the correction of an earlier edit of the same application, setting or site: of the oldest
+// that has stopped, or else of one that has a waiting change which ro corrects.
 func replaceCorrected(tx *state.Tx, ro *model.RolloutRow, samples []*model.Change) error {
 	if (ro.Edit == nil && ro.Site == "") || ro.Reverts {
 		return nil
 	}
 	r := tx.Untracked()
-	found := slices.DeleteFunc(state.List[model.RolloutRow](r, model.ActiveRolloutsOf(ro.OrgID)), func(old *model.RolloutRow) bool { return old.Halt != model.RolloutStopped })
+	found := slices.DeleteFunc(state.List[model.RolloutRow](r, model.ActiveRolloutsOf(ro.OrgID)),
+		func(old *model.RolloutRow) bool {
+			return old.Halt != model.RolloutStopped
+		})
 	slices.SortFunc(found, func(a, b *model.RolloutRow) int { return a.Created.Compare(b.Created) })
 	for _, c := range samples {
 		for _, e := range outdated(r, ro, c) {
@@ -261,8 +287,9 @@ func replaceCorrected(tx *state.Tx, ro *model.RolloutRow, samples []*model.Chang
 	return state.Put(tx, old)
 }
 
-// inheritWaves gives ro the limits of the rollouts whose edits c takes to its host: those that it takes over, and those that were
-// canceled there. If c replaces such an edit, waves that the write has asked for hold instead. Error: Conflict (one is paused).
+// inheritWaves gives ro the limits of the rollouts whose edits c takes to its host: those that it takes over, and those
+// that were canceled there. If c replaces such an edit, waves that the write has asked for hold instead. Error:
+// Conflict (one is paused).
 func inheritWaves(r state.Reader, ro *model.RolloutRow, c *model.Change, hosts int, asked bool) error {
 	for _, e := range outdated(r, ro, c) {
 		other, ok := state.Get[model.RolloutRow](r, e.Rollout)
@@ -272,12 +299,14 @@ func inheritWaves(r state.Reader, ro *model.RolloutRow, c *model.Change, hosts i
 		}
 		some, all := corrects(c, e.Keys)
 		switch halt := other.HaltIn(r.Epoch()); {
-		case other.ID == ro.Replaces && (ro.Reverts || (other.Halt == model.RolloutStopped && len(other.Carries) == 0)): // SetWaves has its waves
+		case other.ID == ro.Replaces && (ro.Reverts || (other.Halt == model.RolloutStopped && len(other.Carries) == 0)):
+			// SetWaves has its waves
 		case all && (asked || hosts == 1):
 		case all, ofSameSite(ro, other) && other.Halt == model.RolloutStopped:
 			slowDown(r, ro, other, hosts)
 		case held && !some && other.ID != ro.Replaces && (halt == model.RolloutPaused || halt == model.RolloutStopped):
-			return model.Errorf(model.Conflict, "this write would take rollout %s, which is %s, to hosts that it has not reached: resume, cancel or revert it first", other.ID, halt)
+			return model.Errorf(model.Conflict, "this write would take rollout %s, which is %s, "+
+				"to hosts that it has not reached: resume, cancel or revert it first", other.ID, halt)
 		default:
 			slowDown(r, ro, other, hosts, append(slices.Clip(other.Carries), other.ID)...)
 		}
@@ -315,7 +344,8 @@ func withdrawnIn(r state.Reader, c *model.Change) []model.Withdrawn {
 	})
 }
 
-// slowDown makes a rollout keep the limits of another in each environment, and records the rollouts whose edits it carries.
+// slowDown makes a rollout keep the limits of another in each environment, and records the rollouts whose edits it
+// carries.
 func slowDown(r state.Reader, ro, other *model.RolloutRow, hosts int, carried ...string) {
 	if other.InWaves() {
 		limits := other.Waves
@@ -338,8 +368,8 @@ func slowDown(r state.Reader, ro, other *model.RolloutRow, hosts int, carried ..
 	ro.Carries = union(ro.Carries, carried)
 }
 
-// InheritWaves gives the rollout of an action the limits of the rollouts whose edits a transaction takes to hosts. Error: Conflict (one
-// is paused).
+// InheritWaves gives the rollout of an action the limits of the rollouts whose edits a transaction takes to hosts.
+// Error: Conflict (one is paused).
 func InheritWaves(tx *state.Tx, ro *model.RolloutRow) error {
 	changes := OwnChanges(tx)
 	plans := ownPlans(tx)
@@ -347,7 +377,8 @@ func InheritWaves(tx *state.Tx, ro *model.RolloutRow) error {
 	if len(samples) == 0 {
 		return nil
 	}
-	hosts := max(countHosts(changes, plans), ro.Unlisted+len(state.Keys[model.RolloutHostRow](tx.Untracked(), model.ObjectsOf(ro.Key()))))
+	hosts := max(countHosts(changes, plans),
+		ro.Unlisted+len(state.Keys[model.RolloutHostRow](tx.Untracked(), model.ObjectsOf(ro.Key()))))
 	for _, c := range samples {
 		if err := inheritWaves(tx.Untracked(), ro, c, hosts, true); err != nil {
 			return err

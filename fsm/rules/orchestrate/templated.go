@@ -9,7 +9,8 @@ import (
 	"github.com/muster-hq/muster/fsm/state"
 )
 
-// editTemplated returns an application, platform or distribution for a change. Errors: NotFound, Conflict (it is locked).
+// editTemplated returns an application, platform or distribution for a change. Errors: NotFound, Conflict (it is
+// locked).
 func editTemplated(tx *state.Tx, orgID, id string) (model.TemplatedRow, error) {
 	k, err := lookup.TemplatedByID(tx, orgID, id)
 	if err != nil {
@@ -64,8 +65,8 @@ func storeTemplated(tx *state.Tx, k model.TemplatedRow) error {
 // cloneOf returns a deep copy.
 func cloneOf[T any](doc T) (T, error) { return model.Decode[T](model.ToJSON(doc)) }
 
-// checkNew validates a new application, platform or distribution and completes it. Errors: NotFound (the organization), Invalid
-// (one message per mistake).
+// checkNew validates a new application, platform or distribution and completes it. Errors: NotFound (the organization),
+// Invalid (one message per mistake).
 func checkNew(tx *state.Tx, k model.TemplatedRow) error {
 	if _, err := lookup.OrganizationByID(tx, k.Base().OrgID); err != nil {
 		return err
@@ -83,8 +84,8 @@ func checkNew(tx *state.Tx, k model.TemplatedRow) error {
 	return nil
 }
 
-// updateTemplated runs merge, which changes the document of a platform or distribution and returns its name. It keeps files and
-// parameters, and updates links if the name changes.
+// updateTemplated runs merge, which changes the document of a platform or distribution and returns its name. It keeps
+// files and parameters, and updates links if the name changes.
 func updateTemplated(tx *state.Tx, k model.TemplatedRow, merge func() (name string, err error)) error {
 	if err := checkUnlocked(k); err != nil {
 		return err

@@ -30,7 +30,10 @@ func TestIDsOfOtherOrganizationsAreNotFound(t *testing.T) {
 			_, err := orchestrate.UpdateEnvironment(tx, o, w.Env, []byte(`{"name":"x"}`))
 			return err
 		},
-		"environment clone":  func(tx *state.Tx) error { _, err := orchestrate.CloneEnvironment(tx, o, w.Env, "x"); return err },
+		"environment clone": func(tx *state.Tx) error {
+			_, err := orchestrate.CloneEnvironment(tx, o, w.Env, "x")
+			return err
+		},
 		"environment delete": func(tx *state.Tx) error { return orchestrate.DeleteEnvironment(tx, o, w.Env) },
 		"host create": func(tx *state.Tx) error {
 			_, err := orchestrate.CreateHost(tx, o, w.Env, model.Host{Name: "x"})
@@ -40,23 +43,44 @@ func TestIDsOfOtherOrganizationsAreNotFound(t *testing.T) {
 			_, err := orchestrate.UpdateHost(tx, o, h, []byte(`{"name":"x"}`))
 			return err
 		},
-		"host clone":  func(tx *state.Tx) error { _, err := orchestrate.CloneHost(tx, o, h); return err },
+		"host clone": func(tx *state.Tx) error {
+			_, err := orchestrate.CloneHost(tx, o, h)
+			return err
+		},
 		"host delete": func(tx *state.Tx) error { return orchestrate.DeleteHost(tx, o, h) },
-		"adopt":       func(tx *state.Tx) error { _, err := orchestrate.AdoptHost(tx, o, w.Env, "new"); return err },
-		"instance":    func(tx *state.Tx) error { _, err := document.Instance(tx, o, h); return err },
-		"lock":        func(tx *state.Tx) error { return orchestrate.LockInstance(tx, o, h, true) },
-		"forget":      func(tx *state.Tx) error { return orchestrate.DeleteInstance(tx, o, h) },
+		"adopt": func(tx *state.Tx) error {
+			_, err := orchestrate.AdoptHost(tx, o, w.Env, "new")
+			return err
+		},
+		"instance": func(tx *state.Tx) error {
+			_, err := document.Instance(tx, o, h)
+			return err
+		},
+		"lock":   func(tx *state.Tx) error { return orchestrate.LockInstance(tx, o, h, true) },
+		"forget": func(tx *state.Tx) error { return orchestrate.DeleteInstance(tx, o, h) },
 		"application update": func(tx *state.Tx) error {
 			_, err := orchestrate.UpdateApplication(tx, o, appID, []byte(`{"name":"x"}`), orchestrate.Trigger{Force: true})
 			return err
 		},
-		"application clone":  func(tx *state.Tx) error { _, err := orchestrate.CloneApplication(tx, o, appID, "x"); return err },
+		"application clone": func(tx *state.Tx) error {
+			_, err := orchestrate.CloneApplication(tx, o, appID, "x")
+			return err
+		},
 		"application lock":   func(tx *state.Tx) error { return orchestrate.LockApplication(tx, o, appID, true) },
 		"application delete": func(tx *state.Tx) error { return orchestrate.DeleteApplication(tx, o, appID) },
-		"picture":            func(tx *state.Tx) error { _, err := orchestrate.Thumb(tx, o, appID); return err },
-		"picture put":        func(tx *state.Tx) error { return orchestrate.PutThumb(tx, o, appID, []byte("x")) },
-		"files":              func(tx *state.Tx) error { _, err := document.Files(tx, o, appID); return err },
-		"file":               func(tx *state.Tx) error { _, err := document.File(tx, o, appID, "a"); return err },
+		"picture": func(tx *state.Tx) error {
+			_, err := orchestrate.Thumb(tx, o, appID)
+			return err
+		},
+		"picture put": func(tx *state.Tx) error { return orchestrate.PutThumb(tx, o, appID, []byte("x")) },
+		"files": func(tx *state.Tx) error {
+			_, err := document.Files(tx, o, appID)
+			return err
+		},
+		"file": func(tx *state.Tx) error {
+			_, err := document.File(tx, o, appID, "a")
+			return err
+		},
 		"file create": func(tx *state.Tx) error {
 			_, err := orchestrate.CreateFile(tx, o, appID, model.File{Name: "x", Path: "/x"})
 			return err
@@ -66,7 +90,10 @@ func TestIDsOfOtherOrganizationsAreNotFound(t *testing.T) {
 			return err
 		},
 		"file delete": func(tx *state.Tx) error { return orchestrate.DeleteFile(tx, o, appID, "b") },
-		"content":     func(tx *state.Tx) error { _, err := orchestrate.FileContent(tx, o, appID, "a"); return err },
+		"content": func(tx *state.Tx) error {
+			_, err := orchestrate.FileContent(tx, o, appID, "a")
+			return err
+		},
 		"content put": func(tx *state.Tx) error { return orchestrate.PutFileContent(tx, o, appID, "a", []byte("x")) },
 		"parameters": func(tx *state.Tx) error {
 			_, err := document.Parameters(tx, o, appID, lookup.Show{})
@@ -76,7 +103,10 @@ func TestIDsOfOtherOrganizationsAreNotFound(t *testing.T) {
 			_, err := orchestrate.InstallApplication(tx, o, h, model.ApplicationContext{Application: "full"})
 			return err
 		},
-		"context": func(tx *state.Tx) error { _, _, err := lookup.ContextByName(tx, o, h, "full"); return err },
+		"context": func(tx *state.Tx) error {
+			_, _, err := lookup.ContextByName(tx, o, h, "full")
+			return err
+		},
 		"context edit": func(tx *state.Tx) error {
 			_, err := orchestrate.UpdateContext(tx, o, h, "full", []byte(`{}`), orchestrate.Trigger{Force: true})
 			return err
@@ -88,17 +118,32 @@ func TestIDsOfOtherOrganizationsAreNotFound(t *testing.T) {
 			_, err := plan.RenderHostFile(tx, o, h, "full", "a", plan.SeeAll)
 			return err
 		},
-		"origin": func(tx *state.Tx) error { _, err := plan.Origin(tx, o, h, "full", "k"); return err },
+		"origin": func(tx *state.Tx) error {
+			_, err := plan.Origin(tx, o, h, "full", "k")
+			return err
+		},
 		"changes": func(tx *state.Tx) error {
 			_, err := orchestrate.Changes(tx, o, h, orchestrate.ChangeFilter{Processed: true}, plan.SeeAll)
 			return err
 		},
-		"change":         func(tx *state.Tx) error { _, err := orchestrate.GetChange(tx, o, h, 0, plan.SeeAll); return err },
+		"change": func(tx *state.Tx) error {
+			_, err := orchestrate.GetChange(tx, o, h, 0, plan.SeeAll)
+			return err
+		},
 		"change delete":  func(tx *state.Tx) error { return orchestrate.DeleteChange(tx, o, h, 0) },
 		"changes delete": func(tx *state.Tx) error { return orchestrate.DeleteChanges(tx, o, h, false) },
-		"retry":          func(tx *state.Tx) error { _, err := orchestrate.RetryChange(tx, o, h, 1, false); return err },
-		"rebuild":        func(tx *state.Tx) error { _, err := orchestrate.Rebuild(tx, o, h); return err },
-		"file now":       func(tx *state.Tx) error { _, err := orchestrate.ApplyFile(tx, o, h, "full", "a"); return err },
+		"retry": func(tx *state.Tx) error {
+			_, err := orchestrate.RetryChange(tx, o, h, 1, false)
+			return err
+		},
+		"rebuild": func(tx *state.Tx) error {
+			_, err := orchestrate.Rebuild(tx, o, h)
+			return err
+		},
+		"file now": func(tx *state.Tx) error {
+			_, err := orchestrate.ApplyFile(tx, o, h, "full", "a")
+			return err
+		},
 		"service now": func(tx *state.Tx) error {
 			_, err := orchestrate.RunServiceAction(tx, o, h, "full", "on", "restart")
 			return err
@@ -107,8 +152,14 @@ func TestIDsOfOtherOrganizationsAreNotFound(t *testing.T) {
 			_, err := orchestrate.RunPackageAction(tx, o, h, "full", "p", "install", "")
 			return err
 		},
-		"handler":    func(tx *state.Tx) error { _, err := orchestrate.RunHandler(tx, o, h, "full", "first"); return err },
-		"compliance": func(tx *state.Tx) error { _, err := agents.ComplianceErrors(tx, o, h, plan.SeeAll); return err },
+		"handler": func(tx *state.Tx) error {
+			_, err := orchestrate.RunHandler(tx, o, h, "full", "first")
+			return err
+		},
+		"compliance": func(tx *state.Tx) error {
+			_, err := agents.ComplianceErrors(tx, o, h, plan.SeeAll)
+			return err
+		},
 	} {
 		t.Run(name, func(t *testing.T) { w.Refused(model.NotFound, "", fn) })
 	}
@@ -122,7 +173,8 @@ func TestOwnersOfOtherOrganizationsAreNotFound(t *testing.T) {
 	h := w.Host("h1", "full")
 	other := w.OtherOrganization()
 	for _, mine := range []model.Owner{
-		w.Owner(model.LevelOrganization, w.Org), w.Owner(model.LevelEnvironment, w.Env), w.Owner(model.LevelHost, h), w.Context(h, "full"),
+		w.Owner(model.LevelOrganization, w.Org), w.Owner(model.LevelEnvironment, w.Env),
+		w.Owner(model.LevelHost, h), w.Context(h, "full"),
 	} {
 		w.Set(mine, model.Setting{Key: "k", Value: rulestest.Value(`"mine"`)})
 		o := mine
@@ -132,7 +184,10 @@ func TestOwnersOfOtherOrganizationsAreNotFound(t *testing.T) {
 				t.Errorf("settings %+v", got)
 			}
 			for name, fn := range map[string]func(tx *state.Tx) error{
-				"show": func(tx *state.Tx) error { _, err := lookup.GetSetting(tx, o, "k", lookup.Show{}); return err },
+				"show": func(tx *state.Tx) error {
+					_, err := lookup.GetSetting(tx, o, "k", lookup.Show{})
+					return err
+				},
 				"create": func(tx *state.Tx) error {
 					_, err := orchestrate.CreateSetting(tx, o, model.Setting{Key: "x"}, orchestrate.Trigger{})
 					return err
@@ -143,7 +198,10 @@ func TestOwnersOfOtherOrganizationsAreNotFound(t *testing.T) {
 				},
 				"delete": func(tx *state.Tx) error { return orchestrate.DeleteSetting(tx, o, "k", orchestrate.Trigger{}) },
 				"bulk":   func(tx *state.Tx) error { return orchestrate.BulkSettings(tx, o, nil, false, orchestrate.Trigger{}) },
-				"impact": func(tx *state.Tx) error { _, err := plan.Impact(tx, o, "k", rulestest.All); return err },
+				"impact": func(tx *state.Tx) error {
+					_, err := plan.Impact(tx, o, "k", rulestest.All)
+					return err
+				},
 				"group": func(tx *state.Tx) error {
 					_, err := account.UpdateGroup(tx, o, "admin", []byte(`{"users":[]}`), true)
 					return err
@@ -172,7 +230,8 @@ func TestAgentsOfTwoOrganizations(t *testing.T) {
 		if err != nil {
 			return err
 		}
-		if _, err := orchestrate.CreateEnrollToken(tx, e.ID, "theirs", rulestest.KeyOf("theirs"), 0, tx.Now().AddDate(1, 0, 0), "eve"); err != nil {
+		if _, err := orchestrate.CreateEnrollToken(tx, e.ID, "theirs", rulestest.KeyOf("theirs"), 0,
+			tx.Now().AddDate(1, 0, 0), "eve"); err != nil {
 			return err
 		}
 		a, err := orchestrate.Enroll(tx, rulestest.Enrollment("theirs", "a2", "h1"))
@@ -181,7 +240,9 @@ func TestAgentsOfTwoOrganizations(t *testing.T) {
 		}
 		return err
 	})
-	w.WritesNothing("a reply to another organization's order", func() { w.Reply("a2", "O1", agents.StepOutcome{OK: true}) })
+	w.WritesNothing("a reply to another organization's order", func() {
+		w.Reply("a2", "O1", agents.StepOutcome{OK: true})
+	})
 	w.Alert("a2", 1, w.DB.Now(), false, `{"mode":"1"}`)
 	if list, err := agents.ComplianceErrors(w.DB.Local(), w.Org, h, plan.SeeAll); err != nil || len(list) != 0 {
 		t.Errorf("an agent reported drift of another organization's host: %+v %v", list, err)

@@ -41,8 +41,9 @@ func collect(tx *state.Tx, p model.DeferredPlan) bool {
 	return true
 }
 
-// Together runs the writes of a site, and plans their changes from the state before the transaction to the state after the last write. So no
-// host gets a state in between. The rollout of the transaction must have the Site, so that it merges the changes of each host.
+// Together runs the writes of a site, and plans their changes from the state before the transaction to the state after
+// the last write. So no host gets a state in between. The rollout of the transaction must have the Site, so that it
+// merges the changes of each host.
 func Together(tx *state.Tx, orgID, site string, writes func() error) error {
 	tx.AllowLarge()
 	c := collectedBy(tx)
@@ -63,8 +64,8 @@ func Together(tx *state.Tx, orgID, site string, writes func() error) error {
 	})
 }
 
-// planInstallationsAgain replaces the changes of the applications that hosts have got in the transaction, since later writes may have
-// changed what they render.
+// planInstallationsAgain replaces the changes of the applications that hosts have got in the transaction, since later
+// writes may have changed what they render.
 func planInstallationsAgain(tx *state.Tx) error {
 	byHost := map[string][]*model.Change{}
 	for _, c := range OwnChanges(tx) {
@@ -98,7 +99,8 @@ func planInstallationsAgain(tx *state.Tx) error {
 	return nil
 }
 
-// leaveToRoles makes an application that a site no longer states for a host one that only its roles give, without settings of its own.
+// leaveToRoles makes an application that a site no longer states for a host one that only its roles give, without
+// settings of its own.
 func leaveToRoles(tx *state.Tx, found *model.ContextRow) error {
 	ctx := *found
 	ctx.ByRole = true
@@ -127,8 +129,8 @@ func freeNumbers(tx *state.Tx, hostID string) error {
 // ofSameSite reports whether two rollouts carry writes of the same site.
 func ofSameSite(a, b *model.RolloutRow) bool { return a.Site != "" && a.Site == b.Site }
 
-// mergeForSite is takeOver for the rollout of a site. If the host has an unsent change in it already, that gets the tasks of queued, which is
-// deleted, and merged is true.
+// mergeForSite is takeOver for the rollout of a site. If the host has an unsent change in it already, that gets the
+// tasks of queued, which is deleted, and merged is true.
 func mergeForSite(tx *state.Tx, ro *model.RolloutRow, queued *model.Change) (merged bool, err error) {
 	c := lookup.WithTasks(tx, queued)
 	into := unsentIn(tx, ro, queued.HostID)
@@ -171,11 +173,13 @@ func unsentIn(r state.Reader, ro *model.RolloutRow, hostID string) *model.Change
 	return lookup.WithTasks(r, c)
 }
 
-// takeOverSite returns the tasks that the host of c has not got of the stopped rollouts of the same site, and of the changes of the same
-// applications that wait behind those. It deletes these changes. So a correction does not wait behind the mistake, and the host never gets it.
+// takeOverSite returns the tasks that the host of c has not got of the stopped rollouts of the same site, and of the
+// changes of the same applications that wait behind those. It deletes these changes. So a correction does not wait
+// behind the mistake, and the host never gets it.
 func takeOverSite(tx *state.Tx, ro *model.RolloutRow, c *model.Change) (lists [][]model.Task, err error) {
 	var apps []string
-	changes := slices.Concat(state.List[model.Change](tx, model.FailedChangesOf(c.HostID)), state.List[model.Change](tx, model.OpenChangesOf(c.HostID)))
+	changes := slices.Concat(state.List[model.Change](tx, model.FailedChangesOf(c.HostID)),
+		state.List[model.Change](tx, model.OpenChangesOf(c.HostID)))
 	for _, earlier := range slices.Compact(agents.ByNumber(changes)) {
 		if earlier.OrderNum >= c.OrderNum || (!earlier.Done && earlier.Order != "") {
 			continue
@@ -191,7 +195,9 @@ func takeOverSite(tx *state.Tx, ro *model.RolloutRow, c *model.Change) (lists []
 			c.Retries = earlier.ID
 			c.Secrets = model.AddOwners(c.Secrets, rest.Secrets)
 			err = storeContents(tx, ro.OrgID, rest)
-		case !earlier.Done && (stopped || slices.ContainsFunc(own, func(name string) bool { return slices.Contains(apps, name) })):
+		case !earlier.Done && (stopped || slices.ContainsFunc(own, func(name string) bool {
+			return slices.Contains(apps, name)
+		})):
 			lists = append(lists, earlier.Tasks)
 			apps = append(apps, own...)
 			c.Keys = union(c.Keys, earlier.Keys)
@@ -204,8 +210,8 @@ func takeOverSite(tx *state.Tx, ro *model.RolloutRow, c *model.Change) (lists []
 	return lists, nil
 }
 
-// RecordSite records the ids of what the writes of a site have created, and forgets others. Errors: Invalid (the name), Conflict (the
-// organization has too many sites).
+// RecordSite records the ids of what the writes of a site have created, and forgets others. Errors: Invalid (the name),
+// Conflict (the organization has too many sites).
 func RecordSite(tx *state.Tx, orgID, name string, created, forget []string) (model.Site, error) {
 	if err := model.CheckName("site", name); err != nil {
 		return model.Site{}, err
@@ -214,13 +220,15 @@ func RecordSite(tx *state.Tx, orgID, name string, created, forget []string) (mod
 	if old, ok := state.Get[model.SiteRow](tx, row.Key()); ok {
 		created = slices.Concat(created, old.Objects)
 	} else if len(created) > 0 && len(state.Keys[model.SiteRow](tx, model.ObjectsOf(orgID))) >= maxSites {
-		return row.Site, model.Errorf(model.Conflict, "this organization has %d sites, which is the maximum: prune all objects of one", maxSites)
+		return row.Site, model.Errorf(model.Conflict,
+			"this organization has %d sites, which is the maximum: prune all objects of one", maxSites)
 	}
 	slices.Sort(forget)
-	row.Objects = slices.DeleteFunc(append([]string{}, slices.Compact(slices.Sorted(slices.Values(created)))...), func(id string) bool {
-		_, gone := slices.BinarySearch(forget, id)
-		return gone
-	})
+	row.Objects = slices.DeleteFunc(append([]string{}, slices.Compact(slices.Sorted(slices.Values(created)))...),
+		func(id string) bool {
+			_, gone := slices.BinarySearch(forget, id)
+			return gone
+		})
 	if len(row.Objects) == 0 {
 		state.Delete[model.SiteRow](tx, row.Key())
 		return row.Site, nil

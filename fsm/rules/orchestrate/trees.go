@@ -11,9 +11,9 @@ import (
 	"github.com/muster-hq/muster/fsm/state"
 )
 
-// PutTree replaces what a tree of an application contains, and queues the differences on the hosts with the application. It stores only
-// contents that the organization lacks. Errors: NotFound, Invalid (a template, or a path that the application has already), Conflict
-// (locked), TooLarge.
+// PutTree replaces what a tree of an application contains, and queues the differences on the hosts with the
+// application. It stores only contents that the organization lacks. Errors: NotFound, Invalid (a template, or a path
+// that the application has already), Conflict (locked), TooLarge.
 func PutTree(tx *state.Tx, orgID, appID, name string, tree *filetree.Tree) error {
 	a, err := editApplication(tx, orgID, appID)
 	if err != nil {
@@ -76,7 +76,8 @@ func TreeContent(r state.Reader, orgID, appID, name string) (*filetree.Tree, err
 // CheckHasTree returns NotFound unless an application declares a tree.
 func CheckHasTree(a *model.ApplicationRow, name string) error {
 	if a.Document.Tree(name) == nil {
-		return model.Errorf(model.NotFound, "application %q has no tree %q: add it to \"trees\" of the application, with a name and a path", a.Name, name)
+		return model.Errorf(model.NotFound,
+			"application %q has no tree %q: add it to \"trees\" of the application, with a name and a path", a.Name, name)
 	}
 	return nil
 }
@@ -107,14 +108,16 @@ func expandTrees(r state.Reader, a *model.ApplicationRow) error {
 	return nil
 }
 
-// checkTrees expands the trees of a changed row, and checks the templates in them that differ from those of the stored row.
+// checkTrees expands the trees of a changed row, and checks the templates in them that differ from those of the stored
+// row.
 func checkTrees(tx *state.Tx, a *model.ApplicationRow) error {
 	if err := expandTrees(tx, a); err != nil {
 		return err
 	}
 	stored, _ := state.Get[model.ApplicationRow](tx, a.ID)
 	for _, f := range model.TemplatesOf(a) {
-		if _, inTree := model.TreeOf(f.Name); !inTree || (a.Files[f.Name] == stored.Files[f.Name] && reflect.DeepEqual(f, stored.Document.File(f.Name))) {
+		if _, inTree := model.TreeOf(f.Name); !inTree ||
+			(a.Files[f.Name] == stored.Files[f.Name] && reflect.DeepEqual(f, stored.Document.File(f.Name))) {
 			continue
 		}
 		if err := plan.CheckTemplate(tx, a.OrgID, f, contentOf(tx, a.OrgID, a.Files[f.Name])); err != nil {
@@ -124,7 +127,8 @@ func checkTrees(tx *state.Tx, a *model.ApplicationRow) error {
 	return nil
 }
 
-// keptManifests returns the manifests for a new document of an application. A tree keeps its content if its name or its path stays.
+// keptManifests returns the manifests for a new document of an application. A tree keeps its content if its name or its
+// path stays.
 func keptManifests(a *model.ApplicationRow, doc *model.Application) map[string]model.FileState {
 	kept := map[string]model.FileState{}
 	for _, t := range doc.Trees {

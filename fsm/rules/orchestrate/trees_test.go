@@ -37,7 +37,8 @@ func TestUploadOfATreePlansOnlyItsDifferences(t *testing.T) {
 		{w.PutTree(id, "a", "", "d/e/b", "2"), "/s/a web[0]"},
 		{w.PutTree(id, "a", "", "d", "2"), "-/s/d/e/b -/s/d/e -/s/d /s/d web[0 3]"},
 		{w.PutTree(id, "d", "2"), "-/s/a web[0]"},
-		{patchApplication(w, id, `{"handlers":[],"trees":[{"name":"renamed","path":"/s","owner":"www","mode":"600"}]}`), "/s/d web[0]"},
+		{patchApplication(w, id, `{"handlers":[],"trees":[{"name":"renamed","path":"/s","owner":"www","mode":"600"}]}`),
+			"/s/d web[0]"},
 		{patchApplication(w, id, `{"trees":[]}`), "-/s/d web[0] -/s"},
 	} {
 		w.Do(step.write)
@@ -90,8 +91,13 @@ func TestWrongTreeChangesNothing(t *testing.T) {
 	}
 	w.Refused(model.NotFound, `has no tree "t"`, w.PutTree(w.App(rulestest.WebApp)))
 	other := w.OtherOrganization()
-	w.Refused(model.NotFound, "", func(tx *state.Tx) error { return orchestrate.PutTree(tx, other, id, "t", &filetree.Tree{}) })
-	w.Refused(model.NotFound, "", func(tx *state.Tx) error { _, err := orchestrate.TreeContent(tx, other, id, "t"); return err })
+	w.Refused(model.NotFound, "", func(tx *state.Tx) error {
+		return orchestrate.PutTree(tx, other, id, "t", &filetree.Tree{})
+	})
+	w.Refused(model.NotFound, "", func(tx *state.Tx) error {
+		_, err := orchestrate.TreeContent(tx, other, id, "t")
+		return err
+	})
 	w.Do(func(tx *state.Tx) error { return orchestrate.LockApplication(tx, w.Org, id, true) })
 	w.Refused(model.Conflict, "locked", w.PutTree(id))
 }
@@ -107,7 +113,10 @@ func TestContentsOfATreeAreCountedAndDeleted(t *testing.T) {
 	large := random.String()
 	w.Do(func(tx *state.Tx) error { return orchestrate.SetQuota(tx, w.Org, []byte(`{"bytes":1048576}`)) })
 	w.Refused(model.Forbidden, "quota for bytes", w.PutTree(id, "large", large))
-	w.Do(func(tx *state.Tx) error { orchestrate.ResetQuota(tx, w.Org); return nil })
+	w.Do(func(tx *state.Tx) error {
+		orchestrate.ResetQuota(tx, w.Org)
+		return nil
+	})
 	w.Do(w.PutTree(id, "large", large, "a", "old"))
 	if n := committed(w, w.PutTree(id, "large", large, "a", "new")); n > 4096 {
 		t.Errorf("a small difference commits %d bytes", n)
@@ -127,7 +136,8 @@ func TestManifestKeepsItsContentsIfAFileHadTheSameBytes(t *testing.T) {
 	t.Parallel()
 	w := rulestest.New(t)
 	id := w.App(withTree)
-	w.Content(id, "own", string(model.ToJSON([]model.TreeEntry{{Path: "a", Mode: 0o644, Digest: state.Digest([]byte("needed"))}})))
+	w.Content(id, "own",
+		string(model.ToJSON([]model.TreeEntry{{Path: "a", Mode: 0o644, Digest: state.Digest([]byte("needed"))}})))
 	w.Do(w.PutTree(id, "a", "needed"))
 	collectContents(w)
 	if !stores(w, "needed") {

@@ -5,8 +5,8 @@ import (
 	"github.com/muster-hq/muster/fsm/state"
 )
 
-// checkByteQuota returns Forbidden if a transaction would exceed the byte quota of an organization. Concurrent transactions may
-// together exceed it by what they add. While the disk of a node is nearly full, it refuses all growth.
+// checkByteQuota returns Forbidden if a transaction would exceed the byte quota of an organization. Concurrent
+// transactions may together exceed it by what they add. While the disk of a node is nearly full, it refuses all growth.
 func checkByteQuota(tx *state.Tx) error {
 	for org, more := range state.StorageGrowth(tx) {
 		if more <= 0 {
@@ -18,7 +18,8 @@ func checkByteQuota(tx *state.Tx) error {
 		q := QuotaOf(tx.Before(), org)
 		has := state.StoredBytes(tx, org)
 		if has+more > int64(q.Bytes) {
-			return model.Errorf(model.Forbidden, "the organization's quota for bytes is %d, it has %d and this would add %d: remove some, or ask an administrator of the site for more", q.Bytes, has, more)
+			return model.Errorf(model.Forbidden, "the organization's quota for bytes is %d, it has %d and this would add %d: "+
+				"remove some, or ask an administrator of the site for more", q.Bytes, has, more)
 		}
 	}
 	return nil

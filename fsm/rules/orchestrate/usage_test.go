@@ -16,8 +16,8 @@ import (
 	"github.com/muster-hq/muster/fsm/state/statetest"
 )
 
-// After random operations in two organizations the count matches what each transaction reported, also after a restore; nothing is
-// left of deleted organizations.
+// After random operations in two organizations the count matches what each transaction reported, also after a restore;
+// nothing is left of deleted organizations.
 func TestStoredBytesMatchTheRows(t *testing.T) {
 	t.Parallel()
 	db := statetest.New(t, orchestrate.Tables()...)
@@ -70,7 +70,8 @@ func TestStoredBytesMatchTheRows(t *testing.T) {
 			case 2:
 				value, _ := json.Marshal(strings.Repeat("v", rnd.IntN(500)))
 				owner := model.Owner{Level: model.LevelOrganization, OrgID: org, ID: org}
-				_, err := orchestrate.CreateSetting(tx, owner, model.Setting{Key: fmt.Sprint("k", i), Value: value}, orchestrate.Trigger{})
+				_, err := orchestrate.CreateSetting(tx, owner,
+					model.Setting{Key: fmt.Sprint("k", i), Value: value}, orchestrate.Trigger{})
 				return err
 			}
 			if env == nil {
@@ -96,7 +97,10 @@ func TestStoredBytesMatchTheRows(t *testing.T) {
 	}
 	thing := bytes.Repeat([]byte("0123456789 abc"), 1000)
 	for range 2 { // the second time it is there already
-		for o, by := range do(func(tx *state.Tx) error { _, err := state.PutContent(tx, ids["acme"], thing); return err }) {
+		for o, by := range do(func(tx *state.Tx) error {
+			_, err := state.PutContent(tx, ids["acme"], thing)
+			return err
+		}) {
 			sum[o] += by
 		}
 		if got := state.StoredBytes(db.Local(), ids["acme"]); got != sum[ids["acme"]] {

@@ -12,9 +12,9 @@ import (
 	"github.com/muster-hq/muster/internal/jsonschema"
 )
 
-// checkValue validates a value against its own schema and that of the parameter with its key. If several applications, platforms
-// or distributions have such a parameter, one that accepts the value is enough. Errors do not contain the value. A kept secret is
-// not checked, since the result would reveal something of it. Error: Invalid.
+// checkValue validates a value against its own schema and that of the parameter with its key. If several applications,
+// platforms or distributions have such a parameter, one that accepts the value is enough. Errors do not contain the
+// value. A kept secret is not checked, since the result would reveal something of it. Error: Invalid.
 func (p *settingWriter) checkValue(r state.Reader, doc *model.Setting, kept bool) error {
 	own, err := jsonschema.Compile(doc.Schema)
 	if err != nil {
@@ -42,9 +42,11 @@ func (p *settingWriter) checkValue(r state.Reader, doc *model.Setting, kept bool
 			return nil
 		}
 		if p.owner.Level == model.LevelHost && !hostUses(r, p.owner, k.Base().ID) {
-			unused = model.Errorf(model.Invalid, "setting %q: the value does not match parameter %q of any %s: %v", doc.Key, param.Name, k.Table(), err)
+			unused = model.Errorf(model.Invalid, "setting %q: the value does not match parameter %q of any %s: %v",
+				doc.Key, param.Name, k.Table(), err)
 		} else if first == nil {
-			first = model.Errorf(model.Invalid, "setting %q: the value does not match parameter %q of %s %q: %v", doc.Key, param.Name, k.Table(), k.Base().Name, err)
+			first = model.Errorf(model.Invalid, "setting %q: the value does not match parameter %q of %s %q: %v",
+				doc.Key, param.Name, k.Table(), k.Base().Name, err)
 		}
 	}
 	return cmp.Or(first, unused)
@@ -58,7 +60,8 @@ func hostUses(r state.Reader, host model.Owner, id string) bool {
 	if _, d, err := lookup.DistributionOf(r, host.OrgID, host.ID); err == nil && d.ID == id {
 		return true
 	}
-	return slices.ContainsFunc(state.List[model.ContextRow](r, model.ContextsOf(host.ID)), func(c *model.ContextRow) bool { return c.AppID == id })
+	return slices.ContainsFunc(state.List[model.ContextRow](r, model.ContextsOf(host.ID)),
+		func(c *model.ContextRow) bool { return c.AppID == id })
 }
 
 // checkParameter checks that the schema of a parameter is valid and accepts its default. Error: Invalid.
@@ -68,14 +71,17 @@ func checkParameter(of model.TemplatedRow, p *model.Parameter, c *jsonschema.Che
 		return model.Errorf(model.Invalid, "parameter %q: %s", p.Name, schemaError(err))
 	}
 	if _, ok := of.(*model.ApplicationRow); !ok && p.Generate != 0 {
-		return model.Errorf(model.Invalid, "parameter %q: only applications have generate: use muster setting set --generate", p.Name)
+		return model.Errorf(model.Invalid, "parameter %q: only applications have generate: use muster setting set --generate",
+			p.Name)
 	}
 	if err := p.Validate(); err == nil && p.Generate > 0 && c.Check(s, model.SampleSecret(p.Generate)) != nil {
-		return model.Errorf(model.Invalid, "parameter %q: the schema refuses a string of %d letters and digits: change it, or generate", p.Name, p.Generate)
+		return model.Errorf(model.Invalid,
+			"parameter %q: the schema refuses a string of %d letters and digits: change it, or generate", p.Name, p.Generate)
 	}
 	hasDefault := !slices.Contains([]string{"", "null", `""`}, string(p.Value))
 	if hasDefault && slices.Contains(lookup.DriverSecrets(), p.Key) && !model.ParseSecrecy(p.Schema).Whole() {
-		return model.Errorf(model.Invalid, `parameter %q: %s is a private key: add "secret": true to the schema`, p.Name, p.Key)
+		return model.Errorf(model.Invalid, `parameter %q: %s is a private key: add "secret": true to the schema`,
+			p.Name, p.Key)
 	}
 	if a, ok := of.(*model.ApplicationRow); ok && a.Document.IsTemplate() && len(model.TemplatesIn(p.Value)) > 0 {
 		return nil // the expansion checks what it gives
@@ -98,8 +104,8 @@ func checkParameters(k model.TemplatedRow) error {
 	return nil
 }
 
-// checkLinkCycle returns Invalid if a link leads to itself, or over too many links. Call it after all settings are written, since
-// they may link to one another.
+// checkLinkCycle returns Invalid if a link leads to itself, or over too many links. Call it after all settings are
+// written, since they may link to one another.
 func checkLinkCycle(r state.Reader, row *model.SettingRow) error {
 	var way []*model.SettingRow
 	for at := row; at != nil && at.Kind() == model.SettingLink; {
@@ -108,11 +114,13 @@ func checkLinkCycle(r state.Reader, row *model.SettingRow) error {
 			for _, o := range append(way[i:], at) {
 				names = append(names, lookup.OwnerPath(r, o.Owner)+"/settings/"+o.Name)
 			}
-			return model.Errorf(model.Invalid, "setting %q: its link leads to itself: %s: change one of them", row.Name, strings.Join(names, " -> "))
+			return model.Errorf(model.Invalid, "setting %q: its link leads to itself: %s: change one of them",
+				row.Name, strings.Join(names, " -> "))
 		}
 		way = append(way, at)
 		if len(way) > plan.MaxLinks {
-			return model.Errorf(model.Invalid, "setting %q: its link passes through more than %d links: link to the value itself", row.Name, plan.MaxLinks)
+			return model.Errorf(model.Invalid,
+				"setting %q: its link passes through more than %d links: link to the value itself", row.Name, plan.MaxLinks)
 		}
 		t, err := model.ParseLink(at.Link)
 		if err != nil {

@@ -21,7 +21,11 @@ func ApplyResources(r state.Reader, h *model.HostRow, resources []model.Origin) 
 			continue
 		}
 		for _, res := range inOrder(&p.app.Document) {
-			if ref := res.Ref(); slices.Contains(resources, model.Origin{Application: p.app.Name, Type: ref.Type, Name: ref.Name}) {
+			if ref := res.Ref(); slices.Contains(resources, model.Origin{
+				Application: p.app.Name,
+				Type:        ref.Type,
+				Name:        ref.Name,
+			}) {
 				p.reapply(res)
 			}
 		}
@@ -44,8 +48,8 @@ func ReloadService(r state.Reader, ctx *model.ContextRow, s *model.Service) Draf
 	return planTasks(r, ctx, "", func(p *planner) { p.add(p.serviceAction(s, "reload")) })
 }
 
-// RunService plans to start or stop a service without changing its description. The agent expects the new state until the service is
-// applied again, so enforcement does not undo it.
+// RunService plans to start or stop a service without changing its description. The agent expects the new state until
+// the service is applied again, so enforcement does not undo it.
 func RunService(r state.Reader, ctx *model.ContextRow, s *model.Service, running bool) Draft {
 	wanted := ServiceOn(ctx, s)
 	wanted.Running = &running
@@ -53,9 +57,9 @@ func RunService(r state.Reader, ctx *model.ContextRow, s *model.Service, running
 	return planTasks(r, ctx, "", func(p *planner) { p.want(p.taskFor(s, VerbApply, what), want) })
 }
 
-// InstallPackage plans to install or update one package of an application on a host. release is the version; "" is any version,
-// or the latest for an update. Afterwards the agent watches the package as the application describes it: a version that was requested once
-// is not an expectation.
+// InstallPackage plans to install or update one package of an application on a host. release is the version; "" is any
+// version, or the latest for an update. Afterwards the agent watches the package as the application describes it: a
+// version that was requested once is not an expectation.
 func InstallPackage(r state.Reader, ctx *model.ContextRow, pkg *model.Package, release string, update bool) Draft {
 	what, want := pkg.Apply()
 	described := model.ToJSON(want)
@@ -97,11 +101,15 @@ func planTasks(r state.Reader, ctx *model.ContextRow, description string, add fu
 	return p.draft
 }
 
-// Retry plans the unsuccessful tasks of a change again; skipInterrupted leaves out the interrupted one. Files are rendered again.
-// A service is restarted if its files were written before the change failed. A resource that is declared again is not released,
-// and one that is no longer declared is not applied.
+// Retry plans the unsuccessful tasks of a change again; skipInterrupted leaves out the interrupted one. Files are
+// rendered again. A service is restarted if its files were written before the change failed. A resource that is
+// declared again is not released, and one that is no longer declared is not applied.
 func Retry(r state.Reader, h *model.HostRow, old *model.Change, skipInterrupted bool) Draft {
-	d := Draft{Description: old.Description + " (retry of change " + strconv.Itoa(old.OrderNum) + ")", Contents: map[int][]byte{}, Retries: old.ID}
+	d := Draft{
+		Description: old.Description + " (retry of change " + strconv.Itoa(old.OrderNum) + ")",
+		Contents:    map[int][]byte{},
+		Retries:     old.ID,
+	}
 	now := map[int]int{} // new orderNum by old
 	renderers := map[string]*Renderer{}
 	_, declared := declarations(r, h.ID, "")
@@ -155,7 +163,8 @@ func listObsolete(old *model.Change, declared map[resourceKey]int) map[resourceK
 	obsolete := map[resourceKey]bool{}
 	for i := range old.Tasks {
 		t := &old.Tasks[i]
-		if _, ok := declared[sharedKey(t.Collection, t.Resource)]; !ok && t.Verb == VerbApply && t.Monitor != nil && t.Status != model.TaskOK {
+		if _, ok := declared[sharedKey(t.Collection, t.Resource)]; !ok && t.Verb == VerbApply &&
+			t.Monitor != nil && t.Status != model.TaskOK {
 			obsolete[keyOfTask(t)] = true
 		} else if t.Verb == VerbRelease { // an _uninstall handler has written it
 			delete(obsolete, keyOfTask(t))
@@ -184,14 +193,24 @@ func restartOf(t model.Task, num int) model.Task {
 		action = ifRunning + action
 	}
 	return model.Task{
-		OrderNum: num, Description: "Restart service " + t.Origin.Name, Status: model.TaskPending,
-		Collection: t.Collection, Resource: t.Resource, Verb: verbAct, Action: action, Origin: t.Origin, Risky: t.Risky,
+		OrderNum:    num,
+		Description: "Restart service " + t.Origin.Name,
+		Status:      model.TaskPending,
+		Collection:  t.Collection,
+		Resource:    t.Resource,
+		Verb:        verbAct,
+		Action:      action,
+		Origin:      t.Origin,
+		Risky:       t.Risky,
 	}
 }
 
-// replan updates a task to what its application declares now: the content of a file, and the error if planning failed. A task
-// whose resource is no longer declared stays as it was. renderers keeps one for each context, so that its settings are resolved once.
-func replan(r state.Reader, h *model.HostRow, t *model.Task, renderers map[string]*Renderer) ([]byte, []model.Owner, bool) {
+// replan updates a task to what its application declares now: the content of a file, and the error if planning failed.
+// A task whose resource is no longer declared stays as it was. renderers keeps one for each context, so that its
+// settings are resolved once.
+func replan(
+	r state.Reader, h *model.HostRow, t *model.Task, renderers map[string]*Renderer,
+) ([]byte, []model.Owner, bool) {
 	if t.Verb != VerbApply || t.Monitor == nil || !*t.Monitor {
 		return nil, nil, false
 	}

@@ -63,7 +63,8 @@ type Unapplied struct {
 	Title  string        // "/etc/motd", "service nginx"
 	Why    string        // without values
 	Secret []model.Owner // if it depends on secrets: owners of those that its application reads
-	// Conflict is true if two applications describe it differently, so that no change can apply both. Why is then a whole sentence.
+	// Conflict is true if two applications describe it differently, so that no change can apply both. Why is then a whole
+	// sentence.
 	Conflict bool
 }
 
@@ -75,8 +76,9 @@ func (u Unapplied) Sentence() string {
 	return u.Title + ": not applied: " + u.Why
 }
 
-// NotApplied compares the description of a host with what its machine has got. It renders all files of the host. A resource that several
-// applications declare is applied if it is as one of them says. Contradictions between them come first in the result.
+// NotApplied compares the description of a host with what its machine has got. It renders all files of the host. A
+// resource that several applications declare is applied if it is as one of them says. Contradictions between them come
+// first in the result.
 func NotApplied(r state.Reader, a *model.AppliedRow) []Unapplied {
 	applied := lastTasks(r, a)
 	declared := map[resourceKey]bool{}
@@ -89,7 +91,10 @@ func NotApplied(r state.Reader, a *model.AppliedRow) []Unapplied {
 		if p == nil {
 			continue
 		}
-		whole := Unapplied{Origin: model.Origin{Application: p.app.Name, Type: collectionApplications, Name: p.app.Name}, Title: "application " + p.app.Name}
+		whole := Unapplied{
+			Origin: model.Origin{Application: p.app.Name, Type: collectionApplications, Name: p.app.Name},
+			Title:  "application " + p.app.Name,
+		}
 		whole.Why = heldFacts(r, ctx)
 		if whole.Why != "" {
 			out = append(out, whole)
@@ -128,12 +133,17 @@ func NotApplied(r state.Reader, a *model.AppliedRow) []Unapplied {
 	}
 	maps.DeleteFunc(applied, func(key resourceKey, _ *model.Task) bool { return declared[key] })
 	for _, t := range inOrderOfRun(applied) {
-		out = append(out, Unapplied{Origin: t.Origin, Title: title(t.Collection, t.Resource), Why: "it was removed from the description"})
+		out = append(out, Unapplied{
+			Origin: t.Origin,
+			Title:  title(t.Collection, t.Resource),
+			Why:    "it was removed from the description",
+		})
 	}
 	return out
 }
 
-// addConflicts adds the contradictions between the draft of a context and other applications of its host, unless they are listed.
+// addConflicts adds the contradictions between the draft of a context and other applications of its host, unless they
+// are listed.
 func addConflicts(all []Unapplied, r state.Reader, ctx *model.ContextRow, d Draft) []Unapplied {
 	p := newPlanner(r, ctx)
 	if p == nil {
@@ -153,7 +163,8 @@ func (d *Draft) awaitsUpload(t *model.Task) bool {
 	return t.Collection == model.TypeFiles && t.Content == "" && t.Fail == "" && d.templates[doneKey(t)] == ""
 }
 
-// whyNotApplied says how a planned task differs from the one that was applied, which may be nil. It returns "" if they do the same.
+// whyNotApplied says how a planned task differs from the one that was applied, which may be nil. It returns "" if they
+// do the same.
 func whyNotApplied(was, is *model.Task) string {
 	switch {
 	case is.Fail != "":
@@ -194,8 +205,8 @@ func sameContent(a, b *model.Task) bool {
 	return a.Content == b.Content || (a.Inputs != "" && a.Inputs == b.Inputs)
 }
 
-// removeLeftovers plans the removal of the resources that no application declares and no open change removes. It returns the tasks
-// that restart services, by the id of their application.
+// removeLeftovers plans the removal of the resources that no application declares and no open change removes. It
+// returns the tasks that restart services, by the id of their application.
 func (p *planner) removeLeftovers() map[string][]int {
 	a, ok := state.Get[model.AppliedRow](p.r, p.host.ID)
 	if _, behind := state.Get[model.NotAppliedRow](p.r, p.host.ID); !ok || (!behind && !a.Compare) {
@@ -240,8 +251,8 @@ func (p *planner) removeLeftovers() map[string][]int {
 	return files
 }
 
-// SecretsNotApplied replaces the names of resources if some depend on secrets: which of them differ, or fail, would tell the author of a
-// template about the secrets.
+// SecretsNotApplied replaces the names of resources if some depend on secrets: which of them differ, or fail, would
+// tell the author of a template about the secrets.
 const SecretsNotApplied = "not applied: files that read secrets, and possibly more"
 
 // maxNamed is how many resources a summary names.

@@ -74,10 +74,13 @@ func TestChangeThatDoesNotArriveIsNotApplied(t *testing.T) {
 			return err
 		}, "/etc/a: not applied: mode changed"},
 		"package": {func(w *rulestest.Synced, tx *state.Tx) error {
-			_, err := orchestrate.UpdateApplication(tx, w.Org, w.AppID, []byte(`{"packages": [{"name": "vim"}]}`), orchestrate.Trigger{})
+			_, err := orchestrate.UpdateApplication(tx, w.Org, w.AppID,
+				[]byte(`{"packages": [{"name": "vim"}]}`), orchestrate.Trigger{})
 			return err
 		}, "package vim: not applied: it is new"},
-		"deleted file": {func(w *rulestest.Synced, tx *state.Tx) error { return orchestrate.DeleteFile(tx, w.Org, w.AppID, "b") },
+		"deleted file": {func(w *rulestest.Synced, tx *state.Tx) error {
+			return orchestrate.DeleteFile(tx, w.Org, w.AppID, "b")
+		},
 			"/etc/b: not applied: it was removed from the description"},
 		"uninstall": {func(w *rulestest.Synced, tx *state.Tx) error {
 			return orchestrate.UninstallApplication(tx, w.Org, w.HostID, "site", orchestrate.Trigger{})
@@ -88,10 +91,14 @@ func TestChangeThatDoesNotArriveIsNotApplied(t *testing.T) {
 				w := rulestest.NewSynced(t)
 				w.Do(func(tx *state.Tx) error { return c.write(w, tx) })
 				if cancel {
-					w.Do(func(tx *state.Tx) error { _, err := orchestrate.CancelChange(tx, w.Org, w.HostID, 1); return err })
+					w.Do(func(tx *state.Tx) error {
+						_, err := orchestrate.CancelChange(tx, w.Org, w.HostID, 1)
+						return err
+					})
 				}
 				w.Do(func(tx *state.Tx) error { return orchestrate.DeleteChange(tx, w.Org, w.HostID, 1) })
-				if got := w.Status(w.HostID, plan.SeeAll); !strings.HasPrefix(got, "READY NOT_APPLIED") || !strings.HasSuffix(got, c.want) {
+				if got := w.Status(w.HostID, plan.SeeAll); !strings.HasPrefix(got, "READY NOT_APPLIED") ||
+					!strings.HasSuffix(got, c.want) {
 					t.Errorf("the host is %q, want %q", got, c.want)
 				}
 				w.Repair()
@@ -106,7 +113,10 @@ func TestFailedRestartIsNotApplied(t *testing.T) {
 	w.Set(w.At, rulestest.PlainSetting("port", "81"))
 	w.Finish(w.HostID, 1)
 	w.Expect("ERROR NOT_APPLIED; service httpd: not applied: its restart in change 1 did not succeed")
-	w.Do(func(tx *state.Tx) error { _, err := orchestrate.RetryChange(tx, w.Org, w.HostID, 1, false); return err })
+	w.Do(func(tx *state.Tx) error {
+		_, err := orchestrate.RetryChange(tx, w.Org, w.HostID, 1, false)
+		return err
+	})
 	w.Finish(w.HostID)
 	w.Expect(rulestest.InSync)
 }
@@ -117,14 +127,23 @@ func TestHostIsNotInSyncAfterRestoreLostItsChange(t *testing.T) {
 	w.Do(func(tx *state.Tx) error {
 		return state.Put(tx, &model.AgentSync{AgentID: "a1", Epoch: tx.Epoch() + 1}) // of another epoch
 	})
-	lost := agents.HeldOrder{ID: "o", ChangeID: "c", ChangeNum: 1, Sequence: 1, Done: true, Total: 1, Steps: []agents.StepOutcome{{OK: true}}}
+	lost := agents.HeldOrder{
+		ID:        "o",
+		ChangeID:  "c",
+		ChangeNum: 1,
+		Sequence:  1,
+		Done:      true,
+		Total:     1,
+		Steps:     []agents.StepOutcome{{OK: true}},
+	}
 	for more := true; more; {
 		w.Do(func(tx *state.Tx) (err error) {
 			more, err = agents.RecordSyncState(tx, "a1", agents.SyncState{Epoch: tx.Epoch(), Orders: []agents.HeldOrder{lost}})
 			return err
 		})
 	}
-	if got := w.Status(w.HostID, plan.SeeAll); !strings.HasPrefix(got, "READY NOT_APPLIED; /etc/a: not applied: the machine got changes that") {
+	if got := w.Status(w.HostID, plan.SeeAll); !strings.HasPrefix(got,
+		"READY NOT_APPLIED; /etc/a: not applied: the machine got changes that") {
 		t.Errorf("the host is %q", got)
 	}
 	w.Repair()
@@ -137,9 +156,18 @@ func TestNewNamesInFilesAreNotApplied(t *testing.T) {
 	w.Finish(w.HostID)
 	patch := []byte(`{"name": "other"}`)
 	for _, rename := range []func(tx *state.Tx) error{
-		func(tx *state.Tx) error { _, err := orchestrate.UpdateHost(tx, w.Org, w.HostID, patch); return err },
-		func(tx *state.Tx) error { _, err := orchestrate.UpdateEnvironment(tx, w.Org, w.Env, patch); return err },
-		func(tx *state.Tx) error { _, err := orchestrate.UpdateOrganization(tx, w.Org, patch); return err },
+		func(tx *state.Tx) error {
+			_, err := orchestrate.UpdateHost(tx, w.Org, w.HostID, patch)
+			return err
+		},
+		func(tx *state.Tx) error {
+			_, err := orchestrate.UpdateEnvironment(tx, w.Org, w.Env, patch)
+			return err
+		},
+		func(tx *state.Tx) error {
+			_, err := orchestrate.UpdateOrganization(tx, w.Org, patch)
+			return err
+		},
 	} {
 		w.Do(rename)
 		w.Expect(aBehind)
@@ -194,13 +222,17 @@ func TestManySettingsOfManyHostsFitOneCommit(t *testing.T) {
 	w.Expect(aBehind)
 }
 
-// After random writes, of which some are not sent, fail or are deleted, a host is in sync exactly if a simulated machine has its files.
+// After random writes, of which some are not sent, fail or are deleted, a host is in sync exactly if a simulated
+// machine has its files.
 func TestHostIsInSyncOnlyIfItsMachineIs(t *testing.T) {
 	t.Parallel()
 	w := rulestest.NewSynced(t)
 	rnd := rand.New(rand.NewPCG(1, 2))
 	described := func() map[string]string {
-		return map[string]string{"/etc/a": state.Digest([]byte(w.Rendered(w.HostID, "site", "a"))), "/etc/b": state.Digest([]byte(w.Rendered(w.HostID, "site", "b")))}
+		return map[string]string{
+			"/etc/a": state.Digest([]byte(w.Rendered(w.HostID, "site", "a"))),
+			"/etc/b": state.Digest([]byte(w.Rendered(w.HostID, "site", "b"))),
+		}
 	}
 	machine := described()
 	seen := map[bool]int{}
@@ -228,7 +260,8 @@ func TestHostIsInSyncOnlyIfItsMachineIs(t *testing.T) {
 		}
 		seen[same]++
 	}
-	if a, _ := state.Get[model.AppliedRow](w.DB.Local(), w.HostID); len(a.Catalogs) > 10 || seen[true] < 30 || seen[false] < 30 {
+	if a, _ := state.Get[model.AppliedRow](w.DB.Local(), w.HostID); len(a.Catalogs) > 10 ||
+		seen[true] < 30 || seen[false] < 30 {
 		t.Errorf("%d catalogs are recorded; rounds in sync and not: %v", len(a.Catalogs), seen)
 	}
 }
@@ -246,7 +279,8 @@ func TestWhatIsNotAppliedRevealsNoSecret(t *testing.T) {
 	w.Finish(w.HostID)
 	w.Save(w.At, secretSetting("pw", "wrong"))
 	w.Expect("READY NOT_APPLIED; /etc/b: not applied: content changed")
-	if got := w.Status(w.HostID, func(_ model.Owner, secret bool) bool { return !secret }); got != "READY NOT_APPLIED; "+plan.SecretsNotApplied {
+	if got := w.Status(w.HostID, func(_ model.Owner, secret bool) bool { return !secret }); got != "READY NOT_APPLIED; "+
+		plan.SecretsNotApplied {
 		t.Errorf("a reader sees %q", got)
 	}
 }
@@ -274,7 +308,8 @@ func TestDiffMasksPresentAndFormerSecrets(t *testing.T) {
 		if err != nil {
 			t.Fatal(err)
 		}
-		if diff, _, _ := v.Diff([]byte(c.found), false, false); !strings.Contains(diff, c.want) || strings.Contains(strings.ToLower(diff), "hunter") {
+		if diff, _, _ := v.Diff([]byte(c.found), false, false); !strings.Contains(diff, c.want) ||
+			strings.Contains(strings.ToLower(diff), "hunter") {
 			t.Errorf("template %q, found %q:\n%s", c.template, c.found, diff)
 		}
 		if diff, _, note := v.Diff([]byte{0}, false, false); diff != "" || note != "binary file" {

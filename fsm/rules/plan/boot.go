@@ -17,7 +17,8 @@ import (
 	"github.com/muster-hq/muster/internal/freemarker"
 )
 
-// Boot holds what templates of platforms and distributions get besides the state. Secrets that are empty are rendered as masks.
+// Boot holds what templates of platforms and distributions get besides the state. Secrets that are empty are rendered
+// as masks.
 type Boot struct {
 	Node  string            // URL at which machines reach a node, without /api
 	Bus   []string          // URLs of the bus
@@ -61,7 +62,8 @@ func SoftwareOf(r state.Reader, host *model.HostRow) (packages, services []strin
 			continue
 		}
 		for _, p := range app.Document.Packages {
-			if !p.Absent() && len(p.Names) == 0 && p.Recommends == nil && p.Repository == "" { // only the agent knows names and options
+			// Only the agent knows names and options.
+			if !p.Absent() && len(p.Names) == 0 && p.Recommends == nil && p.Repository == "" {
 				packages = append(packages, p.Name)
 			}
 		}
@@ -85,14 +87,17 @@ type machineData struct {
 	platform, distribution level
 }
 
-// level has the settings of a platform context or distribution context. Its renderer is nil if the host has no such context.
+// level has the settings of a platform context or distribution context. Its renderer is nil if the host has no such
+// context.
 type level struct {
 	*Renderer
 	vars variables
 }
 
 // newMachineData resolves the settings, and renders those of the distribution. Error: Invalid.
-func newMachineData(ctx context.Context, r state.Reader, host *model.HostRow, see See, boot Boot) (*machineData, error) {
+func newMachineData(
+	ctx context.Context, r state.Reader, host *model.HostRow, see See, boot Boot,
+) (*machineData, error) {
 	m := &machineData{r: r, host: host, boot: boot, distribution: level{vars: variables{}}}
 	if c, _, err := lookup.PlatformOf(r, host.OrgID, host.ID); err == nil {
 		m.platform.Renderer, m.platform.vars = resolveVariables(r, lookup.OwnerOf(c), see)
@@ -110,7 +115,12 @@ func newMachineData(ctx context.Context, r state.Reader, host *model.HostRow, se
 
 // defaultHardware returns the values of the settings that exported templates use without declaring them.
 func defaultHardware() variables {
-	return variables{"vm_arch": []byte(`"x86_64"`), "vm_memory": []byte("1024"), "vm_nvirtcpus": []byte("1"), "vm_capacity": []byte("10240")}
+	return variables{
+		"vm_arch":      []byte(`"x86_64"`),
+		"vm_memory":    []byte("1024"),
+		"vm_nvirtcpus": []byte("1"),
+		"vm_capacity":  []byte("10240"),
+	}
 }
 
 // inheritHardware replaces the distribution's defaults by settings of the platform, so that both mean the same machine.
@@ -160,11 +170,18 @@ func (m *machineData) with(settings variables, token string) variables {
 		"_report_url":   m.boot.URL("report"),
 		"_applications": map[string]any{"packages": packages, "services": services},
 		"_agent": map[string]any{
-			"enabled": enabled,
-			"token":   cmp.Or(token, lookup.MaskText), "token_url": m.boot.URL("token"), "install_url": script, "bus": append([]string{}, m.boot.Bus...),
+			"enabled":     enabled,
+			"token":       cmp.Or(token, lookup.MaskText),
+			"token_url":   m.boot.URL("token"),
+			"install_url": script,
+			"bus":         append([]string{}, m.boot.Bus...),
 		},
 		// ComodIT's agent logged in with the keys of the organization, which no machine may have.
-		"_org":        map[string]any{"name": lookup.OrganizationName(m.r, m.host.OrgID), "access_key": "unused", "secret_key": "unused"},
+		"_org": map[string]any{
+			"name":       lookup.OrganizationName(m.r, m.host.OrgID),
+			"access_key": "unused",
+			"secret_key": "unused",
+		},
 		"_config":     map[string]any{"comodit_host": address},
 		"_setup_url":  script,
 		"_machine_id": id,
@@ -195,8 +212,8 @@ func domainType(settings variables) string {
 	return ""
 }
 
-// isTemplate reports whether the value of a key of the distribution is rendered. Secrets are not, nor are settings that the host has for
-// its applications.
+// isTemplate reports whether the value of a key of the distribution is rendered. Secrets are not, nor are settings that
+// the host has for its applications.
 func (m *machineData) isTemplate(key string) bool {
 	text := textOf(m.distribution.vars[key])
 	if m.distribution.sources[key].Secret || (!strings.Contains(text, "${") && !strings.Contains(text, "<#")) {
@@ -205,19 +222,22 @@ func (m *machineData) isTemplate(key string) bool {
 	return m.rank(key) > 0
 }
 
-// rank returns 2 for a key that is set on the host's distribution context, 1 for another one that the distribution has, and else 0.
+// rank returns 2 for a key that is set on the host's distribution context, 1 for another one that the distribution has,
+// and else 0.
 func (m *machineData) rank(key string) int {
 	chain := m.distribution.chain
 	switch {
 	case chain.listed[model.SettingKey(chain.Owners[0].ID, key)] != nil:
 		return 2
-	case chain.listed[model.SettingKey(chain.Templated.Base().ID, key)] != nil, model.ParameterFor(chain.Templated, key) != nil:
+	case chain.listed[model.SettingKey(chain.Templated.Base().ID, key)] != nil,
+		model.ParameterFor(chain.Templated, key) != nil:
 		return 1
 	}
 	return 0
 }
 
-// renderSettings renders the values of the distribution. They cannot read secrets, since they appear in command lines and errors.
+// renderSettings renders the values of the distribution. They cannot read secrets, since they appear in command lines
+// and errors.
 func (m *machineData) renderSettings(ctx context.Context) error {
 	d := m.distribution
 	d.derived = map[string][]model.Source{}
@@ -234,12 +254,15 @@ func (m *machineData) renderSettings(ctx context.Context) error {
 	defer cancel()
 	for _, key := range keys {
 		text := ""
-		t, err := freemarker.Parse(key, textOf(d.vars[key]), freemarker.Options{Limits: freemarker.Limits{Output: maxRenderedSetting}})
+		t, err := freemarker.Parse(key, textOf(d.vars[key]),
+			freemarker.Options{Limits: freemarker.Limits{Output: maxRenderedSetting}})
 		if err == nil {
 			text, d.derived[key], err = d.render(ctx, t)
 		}
 		if err != nil {
-			return model.Errorf(model.Invalid, "setting %q of the distribution: %v; its value is a template that can use all settings except secret ones", key, err)
+			return model.Errorf(model.Invalid,
+				"setting %q of the distribution: %v; its value is a template that can use all settings except secret ones",
+				key, err)
 		}
 		d.vars[key] = model.ToJSON(text)
 	}
@@ -270,7 +293,8 @@ func (m *machineData) fillSpellings() {
 	}
 }
 
-// machineSources returns the sources of the token and the addresses of the job: their holder gets all secrets of the machine.
+// machineSources returns the sources of the token and the addresses of the job: their holder gets all secrets of the
+// machine.
 func machineSources(r state.Reader, host *model.HostRow) []model.Source {
 	out := []model.Source{{Owner: lookup.OwnerOf(host), Secret: true}}
 	for _, o := range HostSecrets(r, host.ID) {
@@ -295,7 +319,9 @@ func (m *machineData) prepare(re *Renderer, vars variables) {
 }
 
 // newMachineRenderer returns the Renderer for files of a host's platform context or distribution context.
-func newMachineRenderer(ctx context.Context, r state.Reader, host *model.HostRow, owner model.Owner, see See, boot Boot) (*Renderer, error) {
+func newMachineRenderer(
+	ctx context.Context, r state.Reader, host *model.HostRow, owner model.Owner, see See, boot Boot,
+) (*Renderer, error) {
 	m, err := newMachineData(ctx, r, host, see, boot)
 	if err != nil {
 		return nil, err
@@ -316,7 +342,9 @@ func newMachineRenderer(ctx context.Context, r state.Reader, host *model.HostRow
 	}
 	for _, key := range model.PathKeys() {
 		if m.distribution.vars[key] == nil { // another spelling is then an application's setting, which no driver has checked
-			maps.DeleteFunc(m.distribution.vars, func(name string, _ json.RawMessage) bool { return model.Spellings(name)[0] == key })
+			maps.DeleteFunc(m.distribution.vars, func(name string, _ json.RawMessage) bool {
+				return model.Spellings(name)[0] == key
+			})
 		}
 	}
 	var replaced variables
@@ -331,18 +359,24 @@ func newMachineRenderer(ctx context.Context, r state.Reader, host *model.HostRow
 	return own.Renderer, nil
 }
 
-// networkBootExamples returns values for previews of the variables that the PXE driver gives its script; nil for other platforms.
+// networkBootExamples returns values for previews of the variables that the PXE driver gives its script; nil for other
+// platforms.
 func networkBootExamples(r state.Reader, host *model.HostRow) variables {
-	if _, p, err := lookup.PlatformOf(r, host.OrgID, host.ID); err != nil || !strings.HasSuffix(p.Document.Driver.ClassName, ".PxeDriver") {
+	if _, p, err := lookup.PlatformOf(r, host.OrgID, host.ID); err != nil ||
+		!strings.HasSuffix(p.Document.Driver.ClassName, ".PxeDriver") {
 		return nil
 	}
 	return variables{
-		"_kernel": []byte(`"http://MIRROR/KERNEL"`), "_initrd": []byte(`"http://MIRROR/INITRD"`), "_failure_url": []byte(`"http://NODE/FAILURE"`),
-		"_mac": []byte(`"52:54:00:00:00:00"`), "_firmware": []byte(`"bios"`),
+		"_kernel":      []byte(`"http://MIRROR/KERNEL"`),
+		"_initrd":      []byte(`"http://MIRROR/INITRD"`),
+		"_failure_url": []byte(`"http://NODE/FAILURE"`),
+		"_mac":         []byte(`"52:54:00:00:00:00"`),
+		"_firmware":    []byte(`"bios"`),
 	}
 }
 
-// withPublicError renders with all secrets. Its errors are shown to all who may read the host, so they come from a rendering without any.
+// withPublicError renders with all secrets. Its errors are shown to all who may read the host, so they come from a
+// rendering without any.
 func withPublicError[T any](what string, boot Boot, render func(See, Boot) (T, error)) (T, error) {
 	out, err := render(SeeAll, boot)
 	if err == nil {
@@ -353,15 +387,19 @@ func withPublicError[T any](what string, boot Boot, render func(See, Boot) (T, e
 	if _, err := render(func(_ model.Owner, secret bool) bool { return !secret }, boot); err != nil {
 		return out, err
 	}
-	return out, model.Errorf(model.Invalid, "%s cannot be rendered; the reason is hidden because it may depend on secrets: render it as a member of the group users", what)
+	return out, model.Errorf(model.Invalid, "%s cannot be rendered; the reason is hidden because it may depend on "+
+		"secrets: render it as a member of the group users", what)
 }
 
 // RenderForMachine renders a file for a driver or an installer with RenderPlatformFile or RenderDistributionFile.
 func RenderForMachine(of RenderFunc, r state.Reader, orgID, hostID, file string, boot Boot) ([]byte, error) {
-	return withPublicError(`file "`+file+`"`, boot, func(see See, boot Boot) ([]byte, error) { return of(r, orgID, hostID, file, see, boot) })
+	return withPublicError(`file "`+file+`"`, boot, func(see See, boot Boot) ([]byte, error) {
+		return of(r, orgID, hostID, file, see, boot)
+	})
 }
 
-// DistributionSettings returns the settings of a host's distribution for a driver: rendered, and in all spellings. Error: Invalid.
+// DistributionSettings returns the settings of a host's distribution for a driver: rendered, and in all spellings.
+// Error: Invalid.
 func DistributionSettings(r state.Reader, host *model.HostRow, boot Boot) (map[string]json.RawMessage, error) {
 	return withPublicError("a setting of the distribution", boot, func(see See, boot Boot) (variables, error) {
 		m, err := newMachineData(context.Background(), r, host, see, boot)
@@ -379,7 +417,8 @@ func DownloadsAgent(r state.Reader, d *model.DistributionRow) bool {
 	})
 }
 
-// OldAgentLines returns the numbers of the template's lines that name ComodIT's agent, if a file of a host's distribution runs it.
+// OldAgentLines returns the numbers of the template's lines that name ComodIT's agent, if a file of a host's
+// distribution runs it.
 func OldAgentLines(r state.Reader, d *model.DistributionRow, hostID, file string) (lines []string) {
 	for i, line := range bytes.Split(storedContent(r, d, file), []byte("\n")) {
 		if bytes.Contains(line, []byte("comodit-agent")) {
@@ -390,7 +429,8 @@ func OldAgentLines(r state.Reader, d *model.DistributionRow, hostID, file string
 		return nil
 	}
 	public := func(_ model.Owner, secret bool) bool { return !secret }
-	text, _ := RenderDistributionFile(r, d.OrgID, hostID, file, public, Boot{}) // an error is reported when the file is used
+	// An error is reported when the file is used.
+	text, _ := RenderDistributionFile(r, d.OrgID, hostID, file, public, Boot{})
 	if !bytes.Contains(text, []byte("/usr/bin/comodit-agent")) {
 		return nil
 	}

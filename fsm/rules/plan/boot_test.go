@@ -38,14 +38,20 @@ func TestFileLinksExpire(t *testing.T) {
 		})
 	}
 	use := func(digest string) func(tx *state.Tx) error {
-		return func(tx *state.Tx) error { _, err := orchestrate.UseFileLink(tx, digest, plan.Boot{}); return err }
+		return func(tx *state.Tx) error {
+			_, err := orchestrate.UseFileLink(tx, digest, plan.Boot{})
+			return err
+		}
 	}
 	link("used")
 	w.Do(use("used"))
 	w.Refused(model.NotFound, "expired or was used already", use("used"))
 	link("late")
 	now = now.Add(orchestrate.FileLinkLife - time.Second)
-	w.Do(func(tx *state.Tx) error { _, err := orchestrate.GetFileLink(tx, "late"); return err })
+	w.Do(func(tx *state.Tx) error {
+		_, err := orchestrate.GetFileLink(tx, "late")
+		return err
+	})
 	now = now.Add(time.Second)
 	w.Refused(model.NotFound, "expired or was used already", use("late"))
 	for i := range 70 {
@@ -67,7 +73,8 @@ func TestFileLinksExpire(t *testing.T) {
 	}
 }
 
-// The order is context, host, environment, organization, platform, default of the parameter (contract section 4.3); a final one wins.
+// The order is context, host, environment, organization, platform, default of the parameter (contract section 4.3); a
+// final one wins.
 func TestPlatformSettingsResolve(t *testing.T) {
 	t.Parallel()
 	w := rulestest.New(t)
@@ -77,7 +84,10 @@ func TestPlatformSettingsResolve(t *testing.T) {
 	})
 	h := w.Host("h1")
 	w.Do(func(tx *state.Tx) error {
-		_, err := orchestrate.SetPlatform(tx, w.Org, h, model.PlatformContext{Platform: "cloud", Settings: []model.Setting{{Key: "size", Value: rulestest.Value(`"big"`)}}})
+		_, err := orchestrate.SetPlatform(tx, w.Org, h, model.PlatformContext{
+			Platform: "cloud",
+			Settings: []model.Setting{{Key: "size", Value: rulestest.Value(`"big"`)}},
+		})
 		return err
 	})
 	rendered := func() string {
@@ -95,7 +105,12 @@ func TestPlatformSettingsResolve(t *testing.T) {
 	if got := rendered(); got != "p-zone big h1 ${x}" {
 		t.Errorf("from the platform: %q", got)
 	}
-	for _, o := range []model.Owner{w.Owner(model.LevelOrganization, w.Org), w.Owner(model.LevelEnvironment, w.Env), w.Owner(model.LevelHost, h), lookup.OwnerOf(c)} {
+	for _, o := range []model.Owner{
+		w.Owner(model.LevelOrganization, w.Org),
+		w.Owner(model.LevelEnvironment, w.Env),
+		w.Owner(model.LevelHost, h),
+		lookup.OwnerOf(c),
+	} {
 		w.Set(o, model.Setting{Key: "zone", Value: rulestest.Value(`"` + string(o.Level) + `"`)})
 		if got := rendered(); !strings.HasPrefix(got, string(o.Level)+" big") {
 			t.Errorf("from %s: %q", o.Level, got)
@@ -105,14 +120,23 @@ func TestPlatformSettingsResolve(t *testing.T) {
 			t.Errorf("resolved %+v %v", all, err)
 		}
 	}
-	w.Set(lookup.OwnerOf(p), model.Setting{Key: "zone", Value: rulestest.Value(`"last word"`), Schema: rulestest.Value(`{"final":true}`)})
+	w.Set(lookup.OwnerOf(p), model.Setting{
+		Key:    "zone",
+		Value:  rulestest.Value(`"last word"`),
+		Schema: rulestest.Value(`{"final":true}`),
+	})
 	if got := rendered(); !strings.HasPrefix(got, "last word") {
 		t.Errorf("a final one: %q", got)
 	}
 	w.Do(func(tx *state.Tx) error {
 		return orchestrate.DeleteSetting(tx, lookup.OwnerOf(p), "zone", orchestrate.Trigger{})
 	})
-	for _, o := range []model.Owner{w.Owner(model.LevelOrganization, w.Org), w.Owner(model.LevelEnvironment, w.Env), w.Owner(model.LevelHost, h), lookup.OwnerOf(c)} {
+	for _, o := range []model.Owner{
+		w.Owner(model.LevelOrganization, w.Org),
+		w.Owner(model.LevelEnvironment, w.Env),
+		w.Owner(model.LevelHost, h),
+		lookup.OwnerOf(c),
+	} {
 		w.Do(func(tx *state.Tx) error { return orchestrate.DeleteSetting(tx, o, "zone", orchestrate.Trigger{}) })
 	}
 	if got := rendered(); !strings.HasPrefix(got, "default big") {

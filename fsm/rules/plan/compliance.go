@@ -12,8 +12,8 @@ import (
 )
 
 // ComplianceStates returns the expected and the current state of a compliance error for the API. Agents report only the
-// differences; the rest is filled in from the description, because the published client prints nothing of a file without
-// "present". The current state of a resource that cannot be checked is only the "error".
+// differences; the rest is filled in from the description, because the published client prints nothing of a file
+// without "present". The current state of a resource that cannot be checked is only the "error".
 func ComplianceStates(r state.Reader, c *model.ComplianceRow) (expected, current json.RawMessage) {
 	want := described(r, c)
 	var differs, found map[string]json.RawMessage
@@ -66,7 +66,8 @@ func overlay(base map[string]any, over json.RawMessage) json.RawMessage {
 	return model.ToJSON(all)
 }
 
-// described returns the declared state of a resource with the names of contract section 3.6; nil if it is no longer declared.
+// described returns the declared state of a resource with the names of contract section 3.6; nil if it is no longer
+// declared.
 func described(r state.Reader, c *model.ComplianceRow) map[string]any {
 	ctx, ok := state.Find[model.ContextRow](r, model.ContextOf(c.HostID, c.AppID))
 	if !ok {
@@ -108,7 +109,14 @@ func described(r state.Reader, c *model.ComplianceRow) map[string]any {
 }
 
 func userState(u *model.UserResource) map[string]any {
-	out := map[string]any{"present": true, "name": u.Name, "groups": u.Groups, "dir": u.Home, "shell": u.Shell, "gecos": u.FullName}
+	out := map[string]any{
+		"present": true,
+		"name":    u.Name,
+		"groups":  u.Groups,
+		"dir":     u.Home,
+		"shell":   u.Shell,
+		"gecos":   u.FullName,
+	}
 	if u.Groups == nil {
 		out["groups"] = []string{}
 	}

@@ -47,8 +47,8 @@ func indexOf(r state.Reader, app *model.ApplicationRow) resourceIndex {
 	})
 }
 
-// conflicts returns warnings about the resources of the draft that another application of the host describes differently. Its reads
-// are untracked: a warning is not worth repeating a write.
+// conflicts returns warnings about the resources of the draft that another application of the host describes
+// differently. Its reads are untracked: a warning is not worth repeating a write.
 func (p *planner) conflicts() (warnings []string) {
 	r := p.r
 	if tx, ok := r.(*state.Tx); ok {
@@ -62,7 +62,8 @@ func (p *planner) conflicts() (warnings []string) {
 		}
 		index := indexOf(r, other.app)
 		own := indexOf(r, p.app).footprint
-		if overlap := cmp.Or(own.Overlap(index.footprint), index.footprint.Overlap(own)); overlap != "" && len(warnings) < maxConflicts {
+		if overlap := cmp.Or(own.Overlap(index.footprint), index.footprint.Overlap(own)); overlap != "" &&
+			len(warnings) < maxConflicts {
 			names := min(p.app.Name, other.app.Name) + " and " + max(p.app.Name, other.app.Name)
 			warnings = append(warnings, model.PlainText("in the applications "+names+", "+overlap))
 		}
@@ -80,14 +81,16 @@ func (p *planner) conflicts() (warnings []string) {
 			}
 			if what != "" {
 				const format = "applications %s and %s describe %.200s differently, so each undoes the other: describe it in one of them"
-				warnings = slices.Compact(append(warnings, model.PlainText(fmt.Sprintf(format, min(p.app.Name, other.app.Name), max(p.app.Name, other.app.Name), what))))
+				warnings = slices.Compact(append(warnings,
+					model.PlainText(fmt.Sprintf(format, min(p.app.Name, other.app.Name), max(p.app.Name, other.app.Name), what))))
 			}
 		}
 	}
 	return warnings
 }
 
-// editConflict returns the path of a file that a task edits and another application writes as a whole, or the other way round, or "".
+// editConflict returns the path of a file that a task edits and another application writes as a whole, or the other way
+// round, or "".
 func (p *planner) editConflict(t *model.Task, other resourceIndex) string {
 	if t.Collection == model.TypeFiles && other.edited[t.Resource] {
 		return t.Resource
@@ -102,8 +105,8 @@ func (p *planner) editConflict(t *model.Task, other resourceIndex) string {
 	return file
 }
 
-// contradicts reports whether a resource of the planner's application states something else than a task with a template does. With
-// secrets, only the templates are compared: the response would tell an author whether a guess is right.
+// contradicts reports whether a resource of the planner's application states something else than a task with a template
+// does. With secrets, only the templates are compared: the response would tell an author whether a guess is right.
 func (p *planner) contradicts(res model.Resource, t *model.Task, template string) bool {
 	own := p.plan(res)
 	if own.Secret || t.Secret {

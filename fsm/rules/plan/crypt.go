@@ -17,8 +17,9 @@ const cryptAlphabet = "./0123456789ABCDEFGHIJKLMNOPQRSTUVWXYZabcdefghijklmnopqrs
 // cryptRounds is the default of SHA-crypt, which the hash omits.
 const cryptRounds = 5000
 
-// passwordHash returns the crypt(5) hash of a password that an application declares in plaintext. The salt is derived from user,
-// password and the organization's secret key, so applying the same password again changes nothing, and the salt reveals nothing.
+// passwordHash returns the crypt(5) hash of a password that an application declares in plaintext. The salt is derived
+// from user, password and the organization's secret key, so applying the same password again changes nothing, and the
+// salt reveals nothing.
 func passwordHash(r state.Reader, orgID, user, password string) (string, error) {
 	key, ok := state.Get[model.OrgKey](r, orgID)
 	if !ok {

@@ -19,7 +19,8 @@ import (
 // maxDriftValue is the length in characters of a value in the text of a difference.
 const maxDriftValue = 120
 
-// Differences describes how a resource differs from its description, as its agent reported: "mode 0600 instead of 0644".
+// Differences describes how a resource differs from its description, as its agent reported: "mode 0600 instead of
+// 0644".
 func Differences(c *model.ComplianceRow) []string {
 	var want, found map[string]any
 	if json.Unmarshal(c.Expected, &want) != nil || json.Unmarshal(c.Observed, &found) != nil {
@@ -43,7 +44,8 @@ func Differences(c *model.ComplianceRow) []string {
 	return out
 }
 
-// Ineffective returns why an entry that is reported as not present does not work as described. It returns "" if it is simply missing.
+// Ineffective returns why an entry that is reported as not present does not work as described. It returns "" if it is
+// simply missing.
 func Ineffective(c *model.ComplianceRow) string {
 	found := struct {
 		Present bool
@@ -55,8 +57,8 @@ func Ineffective(c *model.ComplianceRow) string {
 	return model.PlainText(found.Reason)
 }
 
-// Sentence returns the kind of a compliance error and its text: "/etc/motd: content differs (+1 −2), mode 0600 instead of 0644". key is
-// the path or name of the resource on the machine.
+// Sentence returns the kind of a compliance error and its text: "/etc/motd: content differs (+1 −2), mode 0600 instead
+// of 0644". key is the path or name of the resource on the machine.
 func Sentence(c *model.ComplianceRow, key string) (model.Sync, string) {
 	kind := model.SyncDrifted
 	words := cmp.Or(strings.Join(Differences(c), ", "), "it differs")
@@ -79,10 +81,13 @@ func title(kind, key string) string {
 
 func inWords(key string, want, found any) string {
 	words := map[string][2]string{ // by the found value: false, true
-		"present": {"missing", "it exists, but should not"}, "installed": {"not installed", "installed, but should not be"},
-		"running": {"stopped instead of running", "running instead of stopped"}, "enabled": {"disabled instead of enabled", "enabled instead of disabled"},
+		"present":   {"missing", "it exists, but should not"},
+		"installed": {"not installed", "installed, but should not be"},
+		"running":   {"stopped instead of running", "running instead of stopped"},
+		"enabled":   {"disabled instead of enabled", "enabled instead of disabled"},
 		"restarted": {"its restart failed after its files were corrected", "restarted"},
-		"purged":    {"its configuration files remain", "it was purged"}, "hold": {"not on hold", "on hold, but should not be"},
+		"purged":    {"its configuration files remain", "it was purged"},
+		"hold":      {"not on hold", "on hold, but should not be"},
 	}
 	if is, ok := found.(bool); ok && words[key][0] != "" {
 		if is {
@@ -116,7 +121,8 @@ func inWords(key string, want, found any) string {
 	return key + " " + driftValue(found) + " instead of " + driftValue(want)
 }
 
-// listChanges names the elements that only one of two lists has: "keys: added a, removed b". It returns "" if there are none.
+// listChanges names the elements that only one of two lists has: "keys: added a, removed b". It returns "" if there are
+// none.
 func listChanges(key string, want, found []any) string {
 	var parts []string
 	describe := func(verb string, list, other []any) {
@@ -175,7 +181,8 @@ func driftValue(v any) string {
 	return text
 }
 
-// drift describes how the machine differs from what a task makes, as its agent reported, and returns "" if it reported nothing.
+// drift describes how the machine differs from what a task makes, as its agent reported, and returns "" if it reported
+// nothing.
 func (o *HostPlan) drift(t *model.Task) string {
 	app, err := lookup.ByName[model.ApplicationRow](o.Before, o.Host.OrgID, t.Origin.Application)
 	if err != nil {

@@ -49,8 +49,8 @@ func machineFiles(r state.Reader, h *model.HostRow, see See) (out []machineFile)
 	return out
 }
 
-// MachineFileDigests returns the names and digests of the files for a new machine, with masked secrets. A file that may contain the time
-// counts by its template.
+// MachineFileDigests returns the names and digests of the files for a new machine, with masked secrets. A file that may
+// contain the time counts by its template.
 func MachineFileDigests(r state.Reader, h *model.HostRow) (out []string) {
 	for _, f := range machineFiles(r, h, func(_ model.Owner, secret bool) bool { return !secret }) {
 		if p := parsedFile(r, f.of, f.file); p.timed() {
@@ -66,8 +66,11 @@ func (o *HostPlan) Machine() (out []model.PlanTask) {
 	for _, f := range machineFiles(o.After, o.Host, o.masked) {
 		name := f.file.Name
 		t := model.PlanTask{
-			OrderNum: len(out), Description: "Render file " + name + " of " + f.of.Table() + " " + f.of.Base().Name,
-			Collection: model.TypeFiles, Resource: name, Action: "render",
+			OrderNum:    len(out),
+			Description: "Render file " + name + " of " + f.of.Table() + " " + f.of.Base().Name,
+			Collection:  model.TypeFiles,
+			Resource:    name,
+			Action:      "render",
 		}
 		switch {
 		case f.failure != nil:
@@ -122,18 +125,28 @@ type HostPlan struct {
 // masked is the See of the files in a plan.
 func (o *HostPlan) masked(of model.Owner, secret bool) bool { return !secret && o.See(of, false) }
 
-// Change describes a change with the diffs of its files. If a file could not be rendered, and that may depend on secrets that the caller may
-// not see, it describes the file with masks instead.
+// Change describes a change with the diffs of its files. If a file could not be rendered, and that may depend on
+// secrets that the caller may not see, it describes the file with masks instead.
 func (o *HostPlan) Change(c *model.Change) model.PlanChange {
-	out := model.PlanChange{OrderNum: c.OrderNum, Description: c.Description, Tasks: []model.PlanTask{}, Warnings: c.Warnings, Risk: describeRisk(c.Tasks)}
+	out := model.PlanChange{
+		OrderNum:    c.OrderNum,
+		Description: c.Description,
+		Tasks:       []model.PlanTask{},
+		Warnings:    c.Warnings,
+		Risk:        describeRisk(c.Tasks),
+	}
 	if !o.NewMachine {
 		out.Planned = c.Tasks
 	}
 	for i := range c.Tasks {
 		t := &c.Tasks[i]
 		doc := model.PlanTask{
-			OrderNum: t.OrderNum, Description: t.Description, Application: t.Origin.Application,
-			Collection: t.Collection, Resource: t.Resource, Action: cmp.Or(t.Action, t.Verb),
+			OrderNum:    t.OrderNum,
+			Description: t.Description,
+			Application: t.Origin.Application,
+			Collection:  t.Collection,
+			Resource:    t.Resource,
+			Action:      cmp.Or(t.Action, t.Verb),
 		}
 		if !t.Secret || o.See.Secrets(c.Secrets) {
 			doc.Error = t.Fail
@@ -212,7 +225,8 @@ func (o *HostPlan) differ(path string, was, is []byte, had, has bool) (diff, not
 	return diff, ""
 }
 
-// text renders the file or the attributes of a task as r describes it, with masked secrets; false if r has no such file.
+// text renders the file or the attributes of a task as r describes it, with masked secrets; false if r has no such
+// file.
 func (o *HostPlan) text(r state.Reader, when string, t *model.Task) ([]byte, bool, error) {
 	ctx, app := o.context(r, t.Origin.Application)
 	if ctx == nil {

@@ -37,7 +37,9 @@ func parseAttribute(r state.Reader, text string) (*freemarker.Template, error) {
 func attributeError(attribute string, err error) error {
 	var fault *freemarker.Error
 	if errors.As(err, &fault) && (fault.Phase == freemarker.ParsePhase || fault.Kind == freemarker.Missing) {
-		return fmt.Errorf(`attribute %q: %w (if the text is no template, as with a shell's ${NAME}, add "verbatim": true to the resource)`, attribute, err)
+		return fmt.Errorf(
+			`attribute %q: %w (if the text is no template, as with a shell's ${NAME}, add "verbatim": true to the resource)`,
+			attribute, err)
 	}
 	return fmt.Errorf("attribute %q: %w", attribute, err)
 }
@@ -71,8 +73,11 @@ func entryUses(r state.Reader, entries ...model.Entry) freemarker.Uses {
 	return all
 }
 
-// entry renders the attributes of an entry in want. It returns what is secret of them and the owners of these secrets, up to an error.
-func (re *Renderer) entry(e *model.Entry, want map[string]any) (secrets collection.Secrets, owners []model.Owner, err error) {
+// entry renders the attributes of an entry in want. It returns what is secret of them and the owners of these secrets,
+// up to an error.
+func (re *Renderer) entry(
+	e *model.Entry, want map[string]any,
+) (secrets collection.Secrets, owners []model.Owner, err error) {
 	if e.Verbatim {
 		return secrets, nil, nil
 	}
@@ -91,7 +96,8 @@ func (re *Renderer) entry(e *model.Entry, want map[string]any) (secrets collecti
 			}
 			re.entryBytes += len(text)
 			if re.entryBytes > maxRenderedEntries {
-				return fmt.Errorf("the templates of the application's resources give more than %d bytes together", maxRenderedEntries)
+				return fmt.Errorf("the templates of the application's resources give more than %d bytes together",
+					maxRenderedEntries)
 			}
 			return err
 		}
@@ -106,8 +112,14 @@ func (re *Renderer) entry(e *model.Entry, want map[string]any) (secrets collecti
 	return secrets, owners, nil
 }
 
-// attribute renders the templates in an attribute; in format 2 their values keep their types. note gets each result, and returns its error.
-func (re *Renderer) attribute(d collection.Definition, name string, value any, note func(*freemarker.Template, string, []model.Source, error) error) (any, error) {
+// attribute renders the templates in an attribute; in format 2 their values keep their types. note gets each result,
+// and returns its error.
+func (re *Renderer) attribute(
+	d collection.Definition,
+	name string,
+	value any,
+	note func(*freemarker.Template, string, []model.Source, error) error,
+) (any, error) {
 	if !re.bound.Expanded {
 		return d.Render(name, value, func(template string) (string, error) {
 			t, err := parseAttribute(re.r, template)
@@ -140,7 +152,8 @@ func (re *Renderer) secretsIn(text string, uses freemarker.Uses) (found []string
 		}
 	}
 	return slices.DeleteFunc(found, func(secret string) bool {
-		return !strings.Contains(text, secret) && !strings.Contains(text, strings.Trim(strconv.Quote(secret), `"`)) // in a list or object
+		// In a list or object.
+		return !strings.Contains(text, secret) && !strings.Contains(text, strings.Trim(strconv.Quote(secret), `"`))
 	})
 }
 
@@ -178,8 +191,8 @@ func checkRendered(t *model.Task, want map[string]any) error {
 	return nil
 }
 
-// writesInput reports whether the draft writes the file that the entry of a task is made from. Of an entry with secrets it uses the
-// attributes as they are described, since the response must not depend on a secret.
+// writesInput reports whether the draft writes the file that the entry of a task is made from. Of an entry with secrets
+// it uses the attributes as they are described, since the response must not depend on a secret.
 func (p *planner) writesInput(t *model.Task) bool {
 	if t.Secret && t.Place != "" {
 		return p.writesInputOf(p.app.Document.Entry(t.Collection + "/" + t.Origin.Name))
@@ -198,7 +211,8 @@ func (p *planner) writes(file string) bool {
 	return ok
 }
 
-// RestartsServices reports whether the services of an application restart when one of its resources changes, unless a handler names it.
+// RestartsServices reports whether the services of an application restart when one of its resources changes, unless a
+// handler names it.
 func RestartsServices(r model.Resource) bool {
 	if e, ok := r.(*model.Entry); ok {
 		return e.Restarts()
@@ -212,7 +226,8 @@ func RestartsServices(r model.Resource) bool {
 	return r.Ref().Type == model.TypeFiles
 }
 
-// entryText returns the attributes of a task's entry as an application describes them, one on each line; false if it has no such entry.
+// entryText returns the attributes of a task's entry as an application describes them, one on each line; false if it
+// has no such entry.
 func entryText(re *Renderer, app *model.ApplicationRow, t *model.Task) ([]byte, bool, error) {
 	e := app.Document.Entry(t.Collection + "/" + t.Origin.Name)
 	if e == nil || e.Ref().Key != t.Resource {
@@ -233,7 +248,8 @@ func entryText(re *Renderer, app *model.ApplicationRow, t *model.Task) ([]byte, 
 	return out, true, nil
 }
 
-// appendAttribute appends a value after its label. The elements of a list get lines of their own, so that a diff shows which has changed.
+// appendAttribute appends a value after its label. The elements of a list get lines of their own, so that a diff shows
+// which has changed.
 func appendAttribute(out []byte, label string, value any) []byte {
 	switch v := value.(type) {
 	case string:
@@ -259,8 +275,8 @@ func EntryID(r state.Reader, hostID, kind, nameOrID string) (string, bool) {
 	return "", false
 }
 
-// MaskState masks the present and former secrets of a host in an observed state. The agent masks only those of the resource itself,
-// but it may find others, for example in a line of a file or in a user's full name.
+// MaskState masks the present and former secrets of a host in an observed state. The agent masks only those of the
+// resource itself, but it may find others, for example in a line of a file or in a user's full name.
 func MaskState(r state.Reader, hostID string, observed json.RawMessage) json.RawMessage {
 	h, ok := state.Get[model.HostRow](r, hostID)
 	found, err := collection.ParseObject(observed)

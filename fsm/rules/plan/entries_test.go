@@ -56,7 +56,8 @@ func TestInvalidEntriesAreRefused(t *testing.T) {
 		`move it into "attributes"`:    entry("links", "l", link, `"ensure": "absent"`),
 		`restart has no effect`:        entry("links", "l", link, `"place": "after-services", "restart": true`),
 		`place is "soon"`:              entry("links", "l", link, `"place": "soon"`),
-		`put it into a secret setting`: entry("git", "l", `"path": "/l", "url": "https://a/b", "username": "u", "password": "p"`),
+		`put it into a secret setting`: entry("git", "l",
+			`"path": "/l", "url": "https://a/b", "username": "u", "password": "p"`),
 		`_secret is reserved`:          entry("plugin.a", "l", `"_secret": {}`),
 		`the maximum is 65536`:         entry("plugin.a", "l", `"a": "`+strings.Repeat("x", model.MaxAttributeBytes)+`"`),
 		`attributes must be an object`: `{"collection": "plugin.a", "name": "l", "attributes": []}`,
@@ -73,9 +74,11 @@ func TestEntriesAreAppliedInOrderAndReleasedInReverse(t *testing.T) {
 		entry("plugin.db", "late", "", `"place": "after-services"`), entry("links", "l", `"path": "/l", "target": "x"`),
 		entry("plugin.db", "plain", ""), entry("mounts", "m", `"path": "/m", "device": "tmpfs"`),
 	))
-	expectSteps(w, "apply mounts /m, apply links /l, apply plugin.db plain, apply services httpd restart[1], apply plugin.db late")
+	expectSteps(w,
+		"apply mounts /m, apply links /l, apply plugin.db plain, apply services httpd restart[1], apply plugin.db late")
 	w.Do(withEntries(w))
-	expectSteps(w, "release links /l, apply services httpd restart[0], release plugin.db late, release plugin.db plain, release mounts /m")
+	expectSteps(w, "release links /l, apply services httpd restart[0], release plugin.db late, "+
+		"release plugin.db plain, release mounts /m")
 	w.Expect(rulestest.InSync)
 }
 
@@ -84,7 +87,8 @@ func TestSettingsRenderEntriesAgain(t *testing.T) {
 	w := rulestest.NewSynced(t)
 	w.Do(withEntries(w,
 		entry("git", "g", `"path": "/g", "url": "/origin", "depth": "${depth!1}"`),
-		entry("plugin.db", "same", `"text": "${depth???string('a', 'a')}"`), entry("plugin.db", "shell", `"text": "${depth}"`, `"verbatim": true`),
+		entry("plugin.db", "same", `"text": "${depth???string('a', 'a')}"`),
+		entry("plugin.db", "shell", `"text": "${depth}"`, `"verbatim": true`),
 	))
 	w.Finish(w.HostID)
 	w.Set(w.At, rulestest.PlainSetting("depth", "5"))
@@ -131,7 +135,8 @@ func TestSecretsInEntriesAreNotShown(t *testing.T) {
 			t.Errorf("want %s and no secret in %s (error %v)", want, shown, err)
 		}
 	}
-	if got := plan.MaskState(w.DB.Local(), w.HostID, rulestest.Value(`{"line": "pw=hunter2", "path": "/a"}`)); string(got) != `{"line":"***","path":"/a"}` {
+	if got := plan.MaskState(w.DB.Local(), w.HostID,
+		rulestest.Value(`{"line": "pw=hunter2", "path": "/a"}`)); string(got) != `{"line":"***","path":"/a"}` {
 		t.Errorf("an observed state is shown as %s", got)
 	}
 }

@@ -61,8 +61,11 @@ func compile(r state.Reader, app *model.ApplicationRow) *compiled {
 func newCompiled(r state.Reader, app *model.ApplicationRow) *compiled {
 	state.Admit(r, app.OrgID)
 	c := &compiled{
-		templates: map[string]parsed{}, uses: freemarker.Uses{Names: map[string]bool{}}, defaults: map[string]freemarker.Uses{},
-		schemas: map[string]*jsonschema.Schema{}, results: map[string]expansion{},
+		templates: map[string]parsed{},
+		uses:      freemarker.Uses{Names: map[string]bool{}},
+		defaults:  map[string]freemarker.Uses{},
+		schemas:   map[string]*jsonschema.Schema{},
+		results:   map[string]expansion{},
 	}
 	var readFacts []string
 	add := func(text string) (uses freemarker.Uses) {
@@ -96,7 +99,8 @@ func newCompiled(r state.Reader, app *model.ApplicationRow) *compiled {
 		c.uses.Names[key] = true
 	}
 	c.text = strings.Join(readFacts, "\n")
-	c.namesFacts = !c.uses.Any && strings.Count(c.text, FactsVariable) == len(namedFact.FindAllString(c.text, -1)) && !strings.Contains(c.text, `\`)
+	c.namesFacts = !c.uses.Any && strings.Count(c.text, FactsVariable) == len(namedFact.FindAllString(c.text, -1)) &&
+		!strings.Contains(c.text, `\`)
 	return c
 }
 
@@ -110,7 +114,8 @@ func parseField(text string) (*freemarker.Template, error) {
 	if clock.MatchString(text) {
 		return nil, errors.New("only contents may read the time: remove .now")
 	}
-	return freemarker.Parse("field", text, freemarker.Options{Limits: freemarker.Limits{Output: 1 << 20, Steps: 500_000, Work: 16 << 20}})
+	return freemarker.Parse("field", text,
+		freemarker.Options{Limits: freemarker.Limits{Output: 1 << 20, Steps: 500_000, Work: 16 << 20}})
 }
 
 // addUses adds more to the uses in to, which it may change.
@@ -156,7 +161,8 @@ func withDependents(r state.Reader, app *model.ApplicationRow, keys []string) []
 	return keys
 }
 
-// CheckApplication returns Invalid if a template in the document of an application has a mistake. Inline contents count, stored ones do not.
+// CheckApplication returns Invalid if a template in the document of an application has a mistake. Inline contents
+// count, stored ones do not.
 func CheckApplication(r state.Reader, app *model.ApplicationRow) error {
 	doc := &app.Document
 	if err := checkEntryTemplates(r, app); err != nil || !doc.IsTemplate() {
@@ -176,7 +182,8 @@ func CheckApplication(r state.Reader, app *model.ApplicationRow) error {
 		}
 		for _, later := range doc.Parameters[i:] {
 			if c.defaults[p.Key].Names[later.Key] {
-				return model.Errorf(model.Invalid, "parameters[%d].value: it reads %q, but may read only earlier parameters: change their order", i, later.Key)
+				return model.Errorf(model.Invalid,
+					"parameters[%d].value: it reads %q, but may read only earlier parameters: change their order", i, later.Key)
 			}
 		}
 	}
@@ -190,8 +197,9 @@ func CheckApplication(r state.Reader, app *model.ApplicationRow) error {
 	return nil
 }
 
-// Expansion returns the application of a context as its host has it: one of format 2 is expanded. If that fails, it returns the application
-// without resources and an Invalid error that names application, field and host. The row is nil if the application was deleted. Do not change it.
+// Expansion returns the application of a context as its host has it: one of format 2 is expanded. If that fails, it
+// returns the application without resources and an Invalid error that names application, field and host. The row is nil
+// if the application was deleted. Do not change it.
 func Expansion(r state.Reader, ctx *model.ContextRow) (*model.ApplicationRow, error) {
 	app, ok := state.Get[model.ApplicationRow](r, ctx.AppID)
 	if !ok || !app.Document.IsTemplate() {
@@ -212,8 +220,9 @@ func Expansion(r state.Reader, ctx *model.ContextRow) (*model.ApplicationRow, er
 	return expanded, nil
 }
 
-// ApplicationOn is Expansion for those who only read: an application that cannot be expanded declares what it did before, since the
-// machine keeps that. Do not render or apply its resources. It returns false if the application was deleted.
+// ApplicationOn is Expansion for those who only read: an application that cannot be expanded declares what it did
+// before, since the machine keeps that. Do not render or apply its resources. It returns false if the application was
+// deleted.
 func ApplicationOn(r state.Reader, ctx *model.ContextRow) (*model.ApplicationRow, bool) {
 	app, err := Expansion(r, ctx)
 	if err != nil { // the planner reports it
@@ -233,9 +242,13 @@ func Installed(r state.Reader, orgID, hostID, appName string) (*model.ContextRow
 }
 
 // expandFor expands an application with the settings of a chain. Secrets, and what see hides, are masks.
-func expandFor(r state.Reader, host *model.HostRow, app *model.ApplicationRow, chain Chain, see See) (*model.ApplicationRow, error) {
+func expandFor(
+	r state.Reader, host *model.HostRow, app *model.ApplicationRow, chain Chain, see See,
+) (*model.ApplicationRow, error) {
 	chain.Templated = app
-	re, vars := resolveChain(r, host.OrgID, chain, func(o model.Owner, secret bool) bool { return !secret && see(o, false) })
+	re, vars := resolveChain(r, host.OrgID, chain, func(o model.Owner, secret bool) bool {
+		return !secret && see(o, false)
+	})
 	c := compile(r, app)
 	facts := re.facts(host)
 	key := c.key(r, host, app, vars, facts) + string(model.ToJSON(re.defaults))
@@ -256,7 +269,8 @@ func expandFor(r state.Reader, host *model.HostRow, app *model.ApplicationRow, c
 	if !ok || failure.Part == "" {
 		return app.Unexpanded(), model.Errorf(model.Invalid, "application %s on %s: %v", app.Name, host.Name, x.err)
 	}
-	return app.Unexpanded(), model.Errorf(model.Invalid, "application %s: %s on %s: %v", app.Name, failure.Part, host.Name, failure.Err)
+	return app.Unexpanded(), model.Errorf(model.Invalid, "application %s: %s on %s: %v",
+		app.Name, failure.Part, host.Name, failure.Err)
 }
 
 // key returns a digest of all that an expansion may depend on.
@@ -269,7 +283,8 @@ func (c *compiled) key(r state.Reader, host *model.HostRow, app *model.Applicati
 	}
 	// Hosts differ in some fact, so only those count that the templates name.
 	for _, name := range slices.Sorted(maps.Keys(facts)) {
-		if !c.namesFacts || strings.Contains(c.text, FactsVariable+"."+name) || (len(app.Document.Compatibility) > 0 && (name == "os" || name == "osVersion")) {
+		if !c.namesFacts || strings.Contains(c.text, FactsVariable+"."+name) ||
+			(len(app.Document.Compatibility) > 0 && (name == "os" || name == "osVersion")) {
 			b = fmt.Appendf(b, "fact %q=%s\n", name, facts[name])
 		}
 	}
@@ -295,7 +310,9 @@ func (c *compiled) store(key string, x expansion) {
 }
 
 // expand checks the host and the values of the parameters, and expands the application.
-func (c *compiled) expand(re *Renderer, app *model.ApplicationRow, vars, facts variables) (*model.ApplicationRow, error) {
+func (c *compiled) expand(
+	re *Renderer, app *model.ApplicationRow, vars, facts variables,
+) (*model.ApplicationRow, error) {
 	if err := checkCompatibility(app.Document.Compatibility, textOf(facts["os"]), textOf(facts["osVersion"])); err != nil {
 		return nil, &model.ExpansionError{Part: "compatibility", Err: err}
 	}
@@ -308,7 +325,10 @@ func (c *compiled) expand(re *Renderer, app *model.ApplicationRow, vars, facts v
 		value := vars[p.Key]
 		if s != nil {
 			if err := checker.CheckMasked(s, value, c.maskOf(p.Key, vars)); err != nil {
-				return nil, &model.ExpansionError{Part: "parameter " + p.Key, Err: fmt.Errorf("the value does not match the schema: %w", err)}
+				return nil, &model.ExpansionError{
+					Part: "parameter " + p.Key,
+					Err:  fmt.Errorf("the value does not match the schema: %w", err),
+				}
 			}
 		}
 	}
@@ -335,8 +355,8 @@ func (c *compiled) expand(re *Renderer, app *model.ApplicationRow, vars, facts v
 	})
 }
 
-// maskOf returns what stands for secrets in the value of a parameter. Only a default that reads one has it inside a longer string; in a
-// setting, that is ordinary text and must match the schema.
+// maskOf returns what stands for secrets in the value of a parameter. Only a default that reads one has it inside a
+// longer string; in a setting, that is ordinary text and must match the schema.
 func (c *compiled) maskOf(key string, vars variables) jsonschema.Mask {
 	mask := jsonschema.Mask{Text: model.MaskText}
 	if uses, ok := c.defaults[key]; ok {
@@ -362,5 +382,7 @@ func checkCompatibility(list []model.Compatibility, system, version string) erro
 	case system == "":
 		return errors.New("the host has not reported its operating system yet")
 	}
-	return fmt.Errorf("the host has %.40s %.40s, but the application is made for %s: add the system to the list if it works there", system, version, strings.Join(names, ", "))
+	return fmt.Errorf(
+		"the host has %.40s %.40s, but the application is made for %s: add the system to the list if it works there",
+		system, version, strings.Join(names, ", "))
 }

@@ -112,7 +112,8 @@ func (w adapting) uninstall(app string) {
 func (w adapting) write(doc string) {
 	w.T.Helper()
 	w.Do(func(tx *state.Tx) error {
-		return rulestest.Err(orchestrate.WriteApplication(tx, w.Org, w.AppID, []byte(doc), orchestrate.Trigger{Handlers: true}))
+		return rulestest.Err(orchestrate.WriteApplication(tx, w.Org, w.AppID,
+			[]byte(doc), orchestrate.Trigger{Handlers: true}))
 	})
 }
 
@@ -194,7 +195,8 @@ func TestChangedFactNeverReleases(t *testing.T) {
 		w.Finish(w.HostID)
 		w.report(`{"osVersion": "13"}`)
 		w.sent("")
-		w.hasStatus("NOT_APPLIED; application postgresql: not applied: it keeps the earlier facts (osVersion), since the new ones would remove package postgresql-15")
+		w.hasStatus("NOT_APPLIED; application postgresql: not applied: it keeps the earlier facts (osVersion), " +
+			"since the new ones would remove package postgresql-15")
 		return w
 	}
 	w := upgraded()
@@ -209,9 +211,11 @@ func TestChangedFactNeverReleases(t *testing.T) {
 
 	w = upgraded()
 	w.Do(func(tx *state.Tx) error {
-		return rulestest.Err(orchestrate.UpdateContext(tx, w.Org, w.HostID, "postgresql", []byte("{}"), orchestrate.Trigger{Force: true}))
+		return rulestest.Err(orchestrate.UpdateContext(tx, w.Org, w.HostID, "postgresql",
+			[]byte("{}"), orchestrate.Trigger{Force: true}))
 	})
-	if got := w.Steps(w.HostID); !strings.Contains(got, "apply packages postgresql-17") || !strings.Contains(got, "release packages postgresql-15") {
+	if got := w.Steps(w.HostID); !strings.Contains(got, "apply packages postgresql-17") ||
+		!strings.Contains(got, "release packages postgresql-15") {
 		t.Fatalf("accepting the facts sends %q", got)
 	}
 	w.Finish(w.HostID)
@@ -228,13 +232,16 @@ func TestWritingModeFileAndDefaultMakesOneChange(t *testing.T) {
 	w.write(adaptingNginx)
 	w.sent("")
 	w.write(strings.NewReplacer(`"${_facts.cpus}"`, "7", `"name": "site",`, `"name": "site", "mode": "600",`,
-		`"files": [`, `"files": [{"name": "new", "path": "/etc/new", "content": "new"},`, `"packages": [{"name": "nginx"}],`, "").Replace(adaptingNginx))
+		`"files": [`, `"files": [{"name": "new", "path": "/etc/new", "content": "new"},`,
+		`"packages": [{"name": "nginx"}],`, "").Replace(adaptingNginx))
 	w.sent("apply files /etc/new, apply files /etc/nginx.conf, apply files /etc/shop.conf, release packages nginx")
 	w.renders("nginx", "main", "workers 7;")
 
 	w = adapting{rulestest.NewSynced(t)}
 	w.write(`{"files": [{"name": "a", "path": "/etc/a"}, {"name": "b", "path": "/etc/b", "mode": "600"}], "parameters": [{"name": "port", "key": "port", "value": 81}]}`)
-	if open := w.Open(w.HostID); len(open) != 1 || !strings.HasPrefix(w.Steps(w.HostID), "apply files /etc/a, apply files /etc/b") || !strings.HasSuffix(w.Steps(w.HostID), "httpd restart") {
+	if open := w.Open(w.HostID); len(open) != 1 ||
+		!strings.HasPrefix(w.Steps(w.HostID), "apply files /etc/a, apply files /etc/b") ||
+		!strings.HasSuffix(w.Steps(w.HostID), "httpd restart") {
 		t.Errorf("format 1 sends %q", w.Steps(w.HostID))
 	}
 }
@@ -256,9 +263,12 @@ func TestExpansionKeepsTypesAndTreatsSettingsAsData(t *testing.T) {
 	doc, err := plan.PreviewApplication(w.DB.Local(), h, "x", nil, plan.SeeAll)
 	w.Must(err)
 	w.ExpectJSON(doc, `"users":[{"groups":["a","b","c"],"name":"u900","system":true,"uid":900}]`,
-		`"packages":[{"name":"p","risky":{"timeout":900},"version":"900"},{"name":"q",`, `"services":[{"enabled":true,"name":"s-b"}]`,
-		`"content":"${raw}","name":"f[_a_b~`, `{"list":["b","c"],"text":"${uid}"}`, `{"key":"k${uid}","path":"/i","value":"900"}`,
-		`{"check":"true","environment":{"N":"5"},"run":"echo ${HOME}"}`, `"do":[{"action":"restart","resource":"service://s-b"}]`)
+		`"packages":[{"name":"p","risky":{"timeout":900},"version":"900"},{"name":"q",`,
+		`"services":[{"enabled":true,"name":"s-b"}]`,
+		`"content":"${raw}","name":"f[_a_b~`, `{"list":["b","c"],"text":"${uid}"}`,
+		`{"key":"k${uid}","path":"/i","value":"900"}`,
+		`{"check":"true","environment":{"N":"5"},"run":"echo ${HOME}"}`,
+		`"do":[{"action":"restart","resource":"service://s-b"}]`)
 }
 
 func TestOnlyContentsAndAttributesSeeSecrets(t *testing.T) {
@@ -278,7 +288,8 @@ func TestOnlyContentsAndAttributesSeeSecrets(t *testing.T) {
 	w.renders("x", "key[ann]", "k-ann")
 	h, _ := state.Get[model.HostRow](w.DB.Local(), w.HostID)
 	doc, err := plan.PreviewApplication(w.DB.Local(), h, "x", nil, plan.SeeAll)
-	if text := string(model.ToJSON(doc)); err != nil || strings.Contains(text, "hunter22") || strings.Contains(text, "k-ann") {
+	if text := string(model.ToJSON(doc)); err != nil || strings.Contains(text, "hunter22") ||
+		strings.Contains(text, "k-ann") {
 		t.Errorf("the preview is %s, %v", text, err)
 	}
 	w.set("pw", `"another1"`)
@@ -311,7 +322,9 @@ func TestMistakesOfFormat2NameTheField(t *testing.T) {
 	} {
 		app, err := model.Decode[model.Application]([]byte(`{"name": "x", ` + doc + `}`))
 		w.Must(err)
-		w.Refused(model.Invalid, want, func(tx *state.Tx) error { return rulestest.Err(orchestrate.CreateApplication(tx, w.Org, app)) })
+		w.Refused(model.Invalid, want, func(tx *state.Tx) error {
+			return rulestest.Err(orchestrate.CreateApplication(tx, w.Org, app))
+		})
 	}
 	for doc, want := range map[string]string{
 		file + `"content": "", "when": "${'a'}"}]`:          "file f on h1: when: gives a string, not true or false",
@@ -343,7 +356,8 @@ func FuzzExpand(f *testing.F) {
 		for _, key := range []string{"sites", "options"} {
 			rows.Add(&model.SettingRow{Owner: lookup.OwnerOf(host), Name: key, Value: []byte(value)})
 		}
-		if _, err := plan.PreviewApplication(rows, host, "", &doc, plan.SeeAll); err != nil && model.CodeOf(err) == model.Internal {
+		if _, err := plan.PreviewApplication(rows, host, "", &doc, plan.SeeAll); err != nil &&
+			model.CodeOf(err) == model.Internal {
 			t.Error(err)
 		}
 	})

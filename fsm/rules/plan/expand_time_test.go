@@ -59,8 +59,10 @@ func TestEachIsPlannedInAtMostTwiceTheTimeOfPlainFiles(t *testing.T) {
 	for i := range files {
 		contents[fmt.Sprint("f", i)] = fmt.Sprintf("s%d ${port}", i)
 	}
-	base := measure(`{"name": "x", "parameters": [{"name": "port", "key": "port", "value": 80}], "files": [`+strings.Join(plain, ",")+`]}`, contents)
-	each := measure(`{"format": 2, "name": "x", "parameters": [{"key": "port", "value": 80}, {"key": "sites", "value": [`+strings.Join(items, ",")+`]}],
+	base := measure(`{"name": "x", "parameters": [{"name": "port", "key": "port", "value": 80}], "files": [`+
+		strings.Join(plain, ",")+`]}`, contents)
+	each := measure(`{"format": 2, "name": "x", "parameters": [{"key": "port", "value": 80}, {"key": "sites", "value": [`+
+		strings.Join(items, ",")+`]}],
 		"files": [{"name": "f", "each": "${sites}", "path": "/etc/${item.name}", "content": "${item.name} ${port}"}]}`, nil)
 	t.Logf("plain files take %v, each takes %v", base, each)
 	if each > 2*base {

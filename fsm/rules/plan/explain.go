@@ -9,8 +9,9 @@ import (
 	"github.com/muster-hq/muster/fsm/state"
 )
 
-// Explain explains the value of a key at an owner: it lists all settings that may apply, nearest first, and where a link leads.
-// What see hides is left out, or masked if it is secret. Error: NotFound (the owner, or a key without setting and default).
+// Explain explains the value of a key at an owner: it lists all settings that may apply, nearest first, and where a
+// link leads. What see hides is left out, or masked if it is secret. Error: NotFound (the owner, or a key without
+// setting and default).
 func Explain(r state.Reader, o model.Owner, key string, see See) (model.Explanation, error) {
 	return Explainer(r, o, see)(key)
 }
@@ -21,7 +22,13 @@ func Explainer(r state.Reader, o model.Owner, see See) func(key string) (model.E
 	return func(key string) (model.Explanation, error) { return explain(r, o, key, see, computed) }
 }
 
-func explain(r state.Reader, o model.Owner, key string, see See, computed func(key string) (json.RawMessage, error)) (model.Explanation, error) {
+func explain(
+	r state.Reader,
+	o model.Owner,
+	key string,
+	see See,
+	computed func(key string) (json.RawMessage, error),
+) (model.Explanation, error) {
 	if err := lookup.OwnerExists(r, o); err != nil {
 		return model.Explanation{}, err
 	}
@@ -46,7 +53,13 @@ func explain(r state.Reader, o model.Owner, key string, see See, computed func(k
 	out.Secret = secrecy != nil
 	if c.Templated != nil {
 		if p := model.ParameterFor(c.Templated, key); p != nil && len(p.Value) > 0 {
-			d := model.Candidate{From: parameterPath(r, c.Templated, p), Kind: "default", Value: p.Value, Final: schemaIsFinal(p.Schema), Counts: chosen == nil}
+			d := model.Candidate{
+				From:   parameterPath(r, c.Templated, p),
+				Kind:   "default",
+				Value:  p.Value,
+				Final:  schemaIsFinal(p.Schema),
+				Counts: chosen == nil,
+			}
 			if chosen != nil {
 				d.Why = "there is a setting"
 			}
@@ -83,8 +96,13 @@ func explain(r state.Reader, o model.Owner, key string, see See, computed func(k
 // candidate describes a setting that may apply.
 func candidate(r state.Reader, c Chain, row *model.SettingRow, counts bool, see See) model.Candidate {
 	d := model.Candidate{
-		From: lookup.OwnerPath(r, row.Owner) + "/settings/" + row.Name, Kind: string(row.Kind()), Value: row.Value, Link: row.Link, Property: row.Property,
-		Final: IsFinal(row, c.Templated), Counts: counts,
+		From:     lookup.OwnerPath(r, row.Owner) + "/settings/" + row.Name,
+		Kind:     string(row.Kind()),
+		Value:    row.Value,
+		Link:     row.Link,
+		Property: row.Property,
+		Final:    IsFinal(row, c.Templated),
+		Counts:   counts,
 	}
 	if !counts {
 		d.Why = "a nearer one applies"
@@ -107,7 +125,8 @@ func linkPath(r state.Reader, row *model.SettingRow) []string {
 	seen := map[string]bool{}
 	for row != nil && row.Kind() == model.SettingLink && !seen[row.Key()] {
 		if len(seen) >= MaxLinks {
-			way = append(way, "no more than "+strconv.Itoa(MaxLinks)+" links are followed, so the default of the last one applies")
+			way = append(way,
+				"no more than "+strconv.Itoa(MaxLinks)+" links are followed, so the default of the last one applies")
 			break
 		}
 		seen[row.Key()] = true
@@ -131,5 +150,6 @@ func linkPath(r state.Reader, row *model.SettingRow) []string {
 }
 
 func parameterPath(r state.Reader, of model.TemplatedRow, p *model.Parameter) string {
-	return "organizations/" + lookup.OrganizationName(r, of.Base().OrgID) + "/" + of.Table() + "s/" + of.Base().Name + "/parameters/" + p.Name
+	return "organizations/" + lookup.OrganizationName(r, of.Base().OrgID) + "/" + of.Table() +
+		"s/" + of.Base().Name + "/parameters/" + p.Name
 }

@@ -18,11 +18,13 @@ type failure struct {
 	exec    string // path of the file to run; "": another action
 	appID   string // of the application that could not be expanded; "": another task
 	handles string // the notification that stays due, or ""
-	// Action describes the task if it is an action, such as a restart, of a change that began on the machine. Otherwise it is nil.
+	// Action describes the task if it is an action, such as a restart, of a change that began on the machine. Otherwise it
+	// is nil.
 	Action *Unapplied
 }
 
-// Subject returns the resource of a task, and the part of it that the task concerns: "" for applying the resource, or an action.
+// Subject returns the resource of a task, and the part of it that the task concerns: "" for applying the resource, or
+// an action.
 func Subject(t *model.Task) (thing, part string) {
 	if t.Verb == verbAct {
 		part = t.Action
@@ -30,9 +32,10 @@ func Subject(t *model.Task) (thing, part string) {
 	return t.Collection + "\x00" + t.Resource, part
 }
 
-// Failures returns the unresolved failures of a host's machine by subject. A failure is resolved by a later task that did the
-// same, by one that applied the resource, or by a retry of the change. It does not count any more if it concerns the execution of
-// a file that no application declares, an expansion that now succeeds, or an earlier machine of the host.
+// Failures returns the unresolved failures of a host's machine by subject. A failure is resolved by a later task that
+// did the same, by one that applied the resource, or by a retry of the change. It does not count any more if it
+// concerns the execution of a file that no application declares, an expansion that now succeeds, or an earlier machine
+// of the host.
 func Failures(r state.Reader, i *model.InstanceRow) map[[2]string]failure {
 	left := map[[2]string]failure{}
 	first := -1
@@ -69,7 +72,9 @@ func Failures(r state.Reader, i *model.InstanceRow) map[[2]string]failure {
 		return nil
 	}
 	deleteUndeclared(r, i.HostID, left)
-	maps.DeleteFunc(left, func(_ [2]string, f failure) bool { return f.appID != "" && expansionError(r, i.HostID, f.appID) == nil })
+	maps.DeleteFunc(left, func(_ [2]string, f failure) bool {
+		return f.appID != "" && expansionError(r, i.HostID, f.appID) == nil
+	})
 	counter, ok := state.Get[model.ChangeCounter](r, i.HostID)
 	for n := first + 1; ok && n < counter.Next && len(left) > 0; n++ { // failures are usually resolved soon
 		if c, ok := state.Find[model.Change](r, model.ChangeNumbered(i.HostID, n)); ok && c.Done {

@@ -37,7 +37,10 @@ func TestHostIsFailedUntilTheFailureIsResolved(t *testing.T) {
 		})
 	}
 	good := func(w failedHost) { w.Finish(w.h) }
-	rebuild := act(func(tx *state.Tx, w failedHost) error { _, err := orchestrate.Rebuild(tx, w.Org, w.h); return err })
+	rebuild := act(func(tx *state.Tx, w failedHost) error {
+		_, err := orchestrate.Rebuild(tx, w.Org, w.h)
+		return err
+	})
 	uninstall := act(func(tx *state.Tx, w failedHost) error {
 		return orchestrate.UninstallApplication(tx, w.Org, w.h, "full", orchestrate.Trigger{})
 	})
@@ -54,22 +57,36 @@ func TestHostIsFailedUntilTheFailureIsResolved(t *testing.T) {
 		then []func(failedHost)
 		want model.HostState
 	}{
-		"nothing":                               {nil, model.HostError},
-		"a file that is uploaded":               {[]func(failedHost){upload, good}, model.HostError},
-		"a handler that runs":                   {[]func(failedHost){run, good}, model.HostError},
-		"the rest again":                        {[]func(failedHost){upload, good, retry(0, false), good}, model.HostReady},
-		"the rest again, and it fails":          {[]func(failedHost){retry(0, false), func(w failedHost) { partly(w.World, w.h, 3) }, upload, good}, model.HostError},
-		"the rest of the rest":                  {[]func(failedHost){retry(0, false), func(w failedHost) { partly(w.World, w.h, 3) }, retry(1, false), good}, model.HostReady},
-		"all but the script that failed":        {[]func(failedHost){rebuild, good}, model.HostError},
-		"uninstalled":                           {[]func(failedHost){uninstall, good}, model.HostReady},
-		"uninstalled, which fails":              {[]func(failedHost){uninstall, func(w failedHost) { partly(w.World, w.h, 1) }}, model.HostError},
-		"uninstalled the second time":           {[]func(failedHost){uninstall, func(w failedHost) { partly(w.World, w.h, 1) }, retry(1, false), good}, model.HostReady},
-		"the change deleted":                    {[]func(failedHost){remove(0)}, model.HostReady},
-		"what made a part good deleted":         {[]func(failedHost){upload, good, remove(1)}, model.HostError},
-		"what made all good deleted":            {[]func(failedHost){retry(0, false), good, remove(1)}, model.HostReady},
-		"made good and failed since":            {[]func(failedHost){retry(0, false), good, upload, func(w failedHost) { partly(w.World, w.h, 0) }}, model.HostError},
-		"made good, failed, and made good":      {[]func(failedHost){retry(0, false), good, upload, func(w failedHost) { partly(w.World, w.h, 0) }, rebuild, good}, model.HostReady},
-		"a restart that comes after its update": {[]func(failedHost){retry(0, false), good, run, func(w failedHost) { partly(w.World, w.h, 1) }, upload, good}, model.HostReady},
+		"nothing":                 {nil, model.HostError},
+		"a file that is uploaded": {[]func(failedHost){upload, good}, model.HostError},
+		"a handler that runs":     {[]func(failedHost){run, good}, model.HostError},
+		"the rest again":          {[]func(failedHost){upload, good, retry(0, false), good}, model.HostReady},
+		"the rest again, and it fails": {[]func(failedHost){retry(0, false), func(w failedHost) {
+			partly(w.World, w.h, 3)
+		}, upload, good}, model.HostError},
+		"the rest of the rest": {[]func(failedHost){retry(0, false), func(w failedHost) {
+			partly(w.World, w.h, 3)
+		}, retry(1, false), good}, model.HostReady},
+		"all but the script that failed": {[]func(failedHost){rebuild, good}, model.HostError},
+		"uninstalled":                    {[]func(failedHost){uninstall, good}, model.HostReady},
+		"uninstalled, which fails": {[]func(failedHost){uninstall, func(w failedHost) {
+			partly(w.World, w.h, 1)
+		}}, model.HostError},
+		"uninstalled the second time": {[]func(failedHost){uninstall, func(w failedHost) {
+			partly(w.World, w.h, 1)
+		}, retry(1, false), good}, model.HostReady},
+		"the change deleted":            {[]func(failedHost){remove(0)}, model.HostReady},
+		"what made a part good deleted": {[]func(failedHost){upload, good, remove(1)}, model.HostError},
+		"what made all good deleted":    {[]func(failedHost){retry(0, false), good, remove(1)}, model.HostReady},
+		"made good and failed since": {[]func(failedHost){retry(0, false), good, upload, func(w failedHost) {
+			partly(w.World, w.h, 0)
+		}}, model.HostError},
+		"made good, failed, and made good": {[]func(failedHost){retry(0, false), good, upload, func(w failedHost) {
+			partly(w.World, w.h, 0)
+		}, rebuild, good}, model.HostReady},
+		"a restart that comes after its update": {[]func(failedHost){retry(0, false), good, run, func(w failedHost) {
+			partly(w.World, w.h, 1)
+		}, upload, good}, model.HostReady},
 	} {
 		t.Run(name, func(t *testing.T) {
 			w := failedHost{World: rulestest.New(t)}

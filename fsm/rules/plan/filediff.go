@@ -27,8 +27,8 @@ type version struct {
 	exists  bool
 }
 
-// VersionsOf returns a file of an application on a host, as described and as last applied. Errors: NotFound, Invalid (the template's
-// error, if the file was never applied), Forbidden (it reads settings that see hides).
+// VersionsOf returns a file of an application on a host, as described and as last applied. Errors: NotFound, Invalid
+// (the template's error, if the file was never applied), Forbidden (it reads settings that see hides).
 func VersionsOf(r state.Reader, orgID, hostID, appName, file string, see See) (*FileVersions, error) {
 	ctx, app, err := Installed(r, orgID, hostID, appName)
 	if err != nil {
@@ -44,7 +44,8 @@ func VersionsOf(r state.Reader, orgID, hostID, appName, file string, see See) (*
 	}
 	content, sources, err := newRenderer(r, host, lookup.OwnerOf(ctx), nil).file(app, f)
 	if !see.All(sources) {
-		return nil, model.Errorf(model.Forbidden, "file %q reads settings that you may not see: ask a member of the organization's group users", file)
+		return nil, model.Errorf(model.Forbidden,
+			"file %q reads settings that you may not see: ask a member of the organization's group users", file)
 	}
 	v := &FileVersions{Path: f.Path, described: version{"as described", content, err == nil}}
 	last, applied := appliedTo(r, hostID)[resourceKey{model.TypeFiles, f.Path}]
@@ -57,7 +58,8 @@ func VersionsOf(r state.Reader, orgID, hostID, appName, file string, see See) (*
 	}
 	v.mask.forms = formsOf(knownSecrets(r, host))
 	if len(SecretOwners(sources)) > 0 || (applied && last.Secret) {
-		public, _, err := newRenderer(r, host, lookup.OwnerOf(ctx), func(_ model.Owner, secret bool) bool { return !secret }).file(app, f)
+		public, _, err := newRenderer(r, host, lookup.OwnerOf(ctx),
+			func(_ model.Owner, secret bool) bool { return !secret }).file(app, f)
 		if err != nil { // the template cannot compute with masks, so no line is known to be public
 			public = nil
 		}
@@ -66,9 +68,9 @@ func VersionsOf(r state.Reader, orgID, hostID, appName, file string, see See) (*
 	return v, nil
 }
 
-// Diff returns a unified diff with masked secrets, and the number of lines that differ. note says why there is none. If the machine's
-// file has drifted, the diff leads from what was applied to what was found. Otherwise, and with repair, it leads from what was found to
-// the description. missing says that the machine has no such file.
+// Diff returns a unified diff with masked secrets, and the number of lines that differ. note says why there is none. If
+// the machine's file has drifted, the diff leads from what was applied to what was found. Otherwise, and with repair,
+// it leads from what was found to the description. missing says that the machine has no such file.
 func (v *FileVersions) Diff(found []byte, missing, repair bool) (diff string, lines int, note string) {
 	from := version{"on the machine", found, !missing}
 	to := v.described
@@ -83,7 +85,8 @@ func (v *FileVersions) Diff(found []byte, missing, repair bool) (diff string, li
 		return "", 0, "binary file"
 	}
 	edits := udiff.Lines(string(from.content), string(to.content))
-	u, err := udiff.ToUnifiedDiff(from.label(v.Path), to.label(v.Path), string(from.content), edits, udiff.DefaultContextLines)
+	u, err := udiff.ToUnifiedDiff(from.label(v.Path), to.label(v.Path),
+		string(from.content), edits, udiff.DefaultContextLines)
 	if err != nil {
 		return "", 0, "not shown: " + err.Error()
 	}
@@ -101,8 +104,8 @@ func (v *FileVersions) Diff(found []byte, missing, repair bool) (diff string, li
 	return u.String(), lines, ""
 }
 
-// MaskUnknownLines makes Diff mask each line as a whole that the description lacks, apart from the values of secrets. Use it if the
-// machine's file may contain secrets of which there is no record.
+// MaskUnknownLines makes Diff mask each line as a whole that the description lacks, apart from the values of secrets.
+// Use it if the machine's file may contain secrets of which there is no record.
 func (v *FileVersions) MaskUnknownLines() {
 	known := map[string]bool{}
 	for line := range strings.SplitSeq(string(v.described.content), "\n") {
@@ -120,8 +123,8 @@ func (v version) label(path string) string {
 
 func countLines(text string) int { return len(slices.Collect(strings.Lines(text))) }
 
-// lineMask masks secrets in the lines of a file. It knows their present and former values. It also knows their places, since a template
-// may transform a secret, and somebody may have typed another one on the machine.
+// lineMask masks secrets in the lines of a file. It knows their present and former values. It also knows their places,
+// since a template may transform a secret, and somebody may have typed another one on the machine.
 type lineMask struct {
 	known  map[string]bool // if not nil, the only lines that may be shown, with their masks
 	forms  []string        // of the known values

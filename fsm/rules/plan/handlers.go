@@ -10,8 +10,8 @@ import (
 	"github.com/muster-hq/muster/fsm/state"
 )
 
-// handlers adds the actions of the handlers for any of the keys, in order. Repeated tasks are added once; a restart or reload
-// moves behind a later update.
+// handlers adds the actions of the handlers for any of the keys, in order. Repeated tasks are added once; a restart or
+// reload moves behind a later update.
 func (p *planner) handlers(keys ...string) {
 	for i := range p.app.Document.Handlers {
 		h := &p.app.Document.Handlers[i]
@@ -43,7 +43,8 @@ func (p *planner) action(h *model.Handler, do model.Action, edit func(*model.Tas
 		act(p.execute(f))
 	case kind == "file": // of a tree; validation has found all others
 		t := p.execute(&model.File{Name: name, Path: "/" + name})
-		t.Fail = "a handler names the file " + name + ", which is not in its tree: upload the tree with this file, or change the handler"
+		t.Fail = "a handler names the file " + name +
+			", which is not in its tree: upload the tree with this file, or change the handler"
 		act(t)
 	case kind == "resource" && do.Action == "execute":
 		act(p.runCommand(p.app.Document.Entry(name)))
@@ -79,7 +80,8 @@ func (p *planner) runCommand(e *model.Entry) model.Task {
 // ifRunning begins the actions of services that do nothing if the service is stopped.
 const ifRunning = "try-"
 
-// serviceHandler returns the task that restarts or reloads a service for a handler. One that is not described as running is not started.
+// serviceHandler returns the task that restarts or reloads a service for a handler. One that is not described as
+// running is not started.
 func (p *planner) serviceHandler(s *model.Service, action string) model.Task {
 	t := p.serviceAction(s, action)
 	if s.Runs() == nil {

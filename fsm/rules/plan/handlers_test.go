@@ -51,7 +51,8 @@ func TestWhoseHandlersRun(t *testing.T) {
 	}
 	change := func(v string, tr orchestrate.Trigger) {
 		w.Do(func(tx *state.Tx) error {
-			return orchestrate.BulkSettings(tx, env, []model.Setting{{Key: "port", Value: rulestest.Value(v)}, {Key: "other", Value: rulestest.Value(v)}}, true, tr)
+			return orchestrate.BulkSettings(tx, env,
+				[]model.Setting{{Key: "port", Value: rulestest.Value(v)}, {Key: "other", Value: rulestest.Value(v)}}, true, tr)
 		})
 	}
 	change("1", orchestrate.Trigger{Handlers: true})

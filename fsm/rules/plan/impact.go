@@ -13,18 +13,31 @@ import (
 // Visibility reports whether a caller may read an owner, and how its settings are shown.
 type Visibility func(model.Owner) (lookup.Show, bool)
 
-// Impact returns what a change of a setting would affect, directly or through links: handlers on hosts with a machine, files of
-// applications that no handler writes, and files of platforms and distributions on all hosts, since they are rendered on request.
-// The templates are analysed, not rendered. Hidden objects are left out, with a note. Error: NotFound (the setting).
+// Impact returns what a change of a setting would affect, directly or through links: handlers on hosts with a machine,
+// files of applications that no handler writes, and files of platforms and distributions on all hosts, since they are
+// rendered on request. The templates are analysed, not rendered. Hidden objects are left out, with a note. Error:
+// NotFound (the setting).
 func Impact(r state.Reader, o model.Owner, key string, see Visibility) (model.SettingImpact, error) {
 	if _, err := lookup.GetSetting(r, o, key, lookup.Show{}); err != nil {
 		return model.SettingImpact{}, err
 	}
 	state.Admit(r, o.OrgID)
-	x := &impact{r: r, org: lookup.OwnerOfOrganizationID(o.OrgID), target: model.SettingKey(o.ID, key), see: see, uses: map[string]freemarker.Uses{}, at: map[string]int{}, run: map[string][]bool{}, hidden: map[string]bool{}}
+	x := &impact{
+		r:      r,
+		org:    lookup.OwnerOfOrganizationID(o.OrgID),
+		target: model.SettingKey(o.ID, key),
+		see:    see,
+		uses:   map[string]freemarker.Uses{},
+		at:     map[string]int{},
+		run:    map[string][]bool{},
+		hidden: map[string]bool{},
+	}
 	x.out = model.SettingImpact{
-		SettingHandlerContexts: []model.SettingHandlerContext{}, OtherResources: []string{},
-		OrchestrationHandlerExecutions: []model.OrchestrationImpact{}, PackageResources: []string{}, ModuleResources: []string{},
+		SettingHandlerContexts:         []model.SettingHandlerContext{},
+		OtherResources:                 []string{},
+		OrchestrationHandlerExecutions: []model.OrchestrationImpact{},
+		PackageResources:               []string{},
+		ModuleResources:                []string{},
 	}
 	places := placesOf(o, []string{key}, r)
 	for _, p := range places {
@@ -56,8 +69,8 @@ type impact struct {
 	out    model.SettingImpact
 }
 
-// hostsFor returns the hosts that a setting of an owner may affect, by environment and name. If other settings link to it, that
-// is all hosts.
+// hostsFor returns the hosts that a setting of an owner may affect, by environment and name. If other settings link to
+// it, that is all hosts.
 func hostsFor(r state.Reader, o model.Owner, linked bool) []*model.HostRow {
 	var out []*model.HostRow
 	for _, e := range lookup.All[model.EnvironmentRow](r, o.OrgID) {
@@ -198,8 +211,11 @@ func (x *impact) context(h *model.HostRow, ctx *model.ContextRow) {
 	}
 }
 
-// declarations adds the resources whose fields, conditions or lists may read one of the keys, and marks them as written.
-func (x *impact) declarations(h *model.HostRow, o model.Owner, app *model.ApplicationRow, keys []string, written map[string]bool) {
+// declarations adds the resources whose fields, conditions or lists may read one of the keys, and marks them as
+// written.
+func (x *impact) declarations(
+	h *model.HostRow, o model.Owner, app *model.ApplicationRow, keys []string, written map[string]bool,
+) {
 	c := compile(x.r, app)
 	for i, res := range app.Document.Resources() {
 		ref := res.Ref()
@@ -262,7 +278,8 @@ func (x *impact) files(h *model.HostRow, o model.Owner, k model.TemplatedRow, ke
 	}
 	for _, f := range model.TemplatesOf(k) {
 		tree, inTree := model.TreeOf(f.Name)
-		if written["file://"+f.Name] || (inTree && written["tree://"+tree]) || !slices.ContainsFunc(keys, x.usesOf(k, f).Reads) {
+		if written["file://"+f.Name] || (inTree && written["tree://"+tree]) ||
+			!slices.ContainsFunc(keys, x.usesOf(k, f).Reads) {
 			continue
 		}
 		x.other(h, o, "files/"+f.Name)

@@ -87,7 +87,10 @@ site: Default/h2 update file://conf
 `+at2+`applications/site/files/motd
 `+at2+`applications/site/files/dyn`)
 	w.Set(env, model.Setting{Key: "listen", Link: "organizations/Demo/settings/port"})
-	w.Set(w.Context(h2, "site"), model.Setting{Key: "name", Link: "organizations/Demo/environments/Default/settings/listen"})
+	w.Set(w.Context(h2, "site"), model.Setting{
+		Key:  "name",
+		Link: "organizations/Demo/environments/Default/settings/listen",
+	})
 	w.Set(env, model.Setting{Key: "lost", Link: "organizations/Demo/environments/Default/hosts/h2/settings/port"})
 	check("through links", org, "port", `
 site: Default/h1 Default/h2 update file://conf execute file://motd
@@ -123,11 +126,16 @@ func TestImpactOfPlatformFiles(t *testing.T) {
 	metal := "metal"
 	os := "os"
 	w.Do(func(tx *state.Tx) error {
-		p, err := orchestrate.CreatePlatform(tx, w.Org, model.Platform{Name: "metal", Driver: model.Driver{ClassName: "c"}, Files: []model.File{{Name: "boot"}, {Name: "none"}}})
+		p, err := orchestrate.CreatePlatform(tx, w.Org, model.Platform{
+			Name:   "metal",
+			Driver: model.Driver{ClassName: "c"},
+			Files:  []model.File{{Name: "boot"}, {Name: "none"}},
+		})
 		if err != nil {
 			return err
 		}
-		d, err := orchestrate.CreateDistribution(tx, w.Org, model.Distribution{Name: "os", Files: []model.File{{Name: "kickstart"}}}, "")
+		d, err := orchestrate.CreateDistribution(tx, w.Org,
+			model.Distribution{Name: "os", Files: []model.File{{Name: "kickstart"}}}, "")
 		if err != nil {
 			return err
 		}
@@ -152,7 +160,11 @@ func TestImpactWithinSight(t *testing.T) {
 	w, h1, _ := impactWorld(t)
 	org := w.Owner(model.LevelOrganization, w.Org)
 	w.Set(w.Owner(model.LevelEnvironment, w.Env), model.Setting{Key: "listen", Link: "organizations/Demo/settings/port"})
-	w.Set(org, model.Setting{Key: "hush", Link: "organizations/Demo/settings/port", Schema: rulestest.Value(`{"secret": true}`)})
+	w.Set(org, model.Setting{
+		Key:    "hush",
+		Link:   "organizations/Demo/settings/port",
+		Schema: rulestest.Value(`{"secret": true}`),
+	})
 	sees := func(levels ...model.Level) plan.Visibility {
 		return func(o model.Owner) (lookup.Show, bool) {
 			return lookup.Show{NoSecret: true}, slices.Contains(levels, o.Level) && (o.Level != model.LevelHost || o.ID == h1)
@@ -165,7 +177,9 @@ func TestImpactWithinSight(t *testing.T) {
 		{sees(), "..."},
 		{sees(model.LevelOrganization), "site: update file://conf execute file://motd ...\n..."},
 		{sees(model.LevelEnvironment), "environments/Default/settings/listen\n..."},
-		{sees(model.LevelHost), "site: Default/h1 update file://conf execute file://motd ...\nenvironments/Default/hosts/h1/applications/site/files/motd\nenvironments/Default/hosts/h1/applications/site/files/dyn\n..."},
+		{sees(model.LevelHost), "site: Default/h1 update file://conf execute file://motd ...\n" +
+			"environments/Default/hosts/h1/applications/site/files/motd\n" +
+			"environments/Default/hosts/h1/applications/site/files/dyn\n..."},
 	} {
 		if got := impact(w, org, "port", c.see); got != c.want {
 			t.Errorf("got\n%s\nwant\n%s", got, c.want)

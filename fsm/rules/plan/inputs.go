@@ -8,8 +8,9 @@ import (
 	"github.com/muster-hq/muster/fsm/state"
 )
 
-// InputsDigest returns a digest of all that a task may be rendered from: its application, its template, and the values that these name. It
-// renders nothing, so it does not depend on the time, or on what a template does with a secret. It is "" if the host lacks the application.
+// InputsDigest returns a digest of all that a task may be rendered from: its application, its template, and the values
+// that these name. It renders nothing, so it does not depend on the time, or on what a template does with a secret. It
+// is "" if the host lacks the application.
 func InputsDigest(r state.Reader, h *model.HostRow, t *model.Task) string {
 	ctx, installed := state.Find[model.ContextRow](r, model.ContextOf(h.ID, t.AppID))
 	app, exists := state.Get[model.ApplicationRow](r, t.AppID)

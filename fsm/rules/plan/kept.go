@@ -23,7 +23,8 @@ func keptExpansion(was, is *planner) Kept {
 	return Kept{Expansion: was.app}
 }
 
-// lastExpansion returns the expansion that a context had before it began to fail, or else failed, which declares nothing.
+// lastExpansion returns the expansion that a context had before it began to fail, or else failed, which declares
+// nothing.
 func lastExpansion(r state.Reader, ctx *model.ContextRow, failed *model.ApplicationRow) *model.ApplicationRow {
 	a, ok := state.Get[model.AppliedRow](r, ctx.HostID)
 	app, exists := state.Get[model.ApplicationRow](r, ctx.AppID)
@@ -43,7 +44,8 @@ func lastExpansion(r state.Reader, ctx *model.ContextRow, failed *model.Applicat
 	})
 }
 
-// propertyKey names a setting together with the machine's property that it reads. A person who changes the setting ends its hold.
+// propertyKey names a setting together with the machine's property that it reads. A person who changes the setting ends
+// its hold.
 func propertyKey(e Effective) string { return e.Key + " " + e.property }
 
 // heldValue returns the earlier value that the application of a chain keeps for a setting that reads a property.
@@ -57,8 +59,8 @@ func (c Chain) heldValue(r state.Reader, e Effective) (value string, held bool) 
 	return value, held
 }
 
-// propertiesDraft is FactsDraft for changed properties of machines, which some keys read. If the application must keep their earlier values,
-// the draft has only these.
+// propertiesDraft is FactsDraft for changed properties of machines, which some keys read. If the application must keep
+// their earlier values, the draft has only these.
 func propertiesDraft(was, is *planner, keys []string) Draft {
 	d, why := machineDraft(was, is, "properties", keys, keys)
 	if why == "" {
@@ -85,5 +87,7 @@ func releasedKeys(was, is *planner) (keys []string) {
 	}
 	from := listedChain(was.r, lookup.OwnerOf(was.ctx))
 	to := listedChain(is.r, lookup.OwnerOf(is.ctx))
-	return slices.DeleteFunc(to.keys(is.r), func(key string) bool { return valueAt(was.r, from, key) == valueAt(is.r, to, key) })
+	return slices.DeleteFunc(to.keys(is.r), func(key string) bool {
+		return valueAt(was.r, from, key) == valueAt(is.r, to, key)
+	})
 }

@@ -22,7 +22,8 @@ func setRack(hostID, rack string) rulestest.Write {
 
 func (w adapting) acceptFacts(app string) {
 	w.Do(func(tx *state.Tx) error {
-		return rulestest.Err(orchestrate.UpdateContext(tx, w.Org, w.HostID, app, []byte("{}"), orchestrate.Trigger{Force: true}))
+		return rulestest.Err(orchestrate.UpdateContext(tx, w.Org, w.HostID, app,
+			[]byte("{}"), orchestrate.Trigger{Force: true}))
 	})
 }
 
@@ -108,7 +109,8 @@ func TestImpactFollowsDefaultsConditionsAndLists(t *testing.T) {
 		"handlers": [{"on": ["twice"], "do": [{"action": "reload", "resource": "service://s"}]}]}`)
 	w.set("n", "2")
 	const at = "\nenvironments/Default/hosts/h1/applications/x/"
-	want := "x: Default/h1 reload service://s" + at + "packages/p" + at + "files/each" + at + "ini/id" + at + "files/content"
+	want := "x: Default/h1 reload service://s" + at + "packages/p" + at +
+		"files/each" + at + "ini/id" + at + "files/content"
 	if got := impact(w.World, w.At, "n", rulestest.All); got != want {
 		t.Errorf("got\n%s\nwant\n%s", got, want)
 	}

@@ -13,9 +13,9 @@ import (
 // maxParsed is how many templates OtherKeys parses.
 const maxParsed = 500
 
-// OtherKeys returns the keys of settings that an organization's templates, parameters, handlers and settings name, except a setting of
-// the owner itself. all is false if there may be more, since a template computes names or there are too many. Settings that see hides
-// are omitted.
+// OtherKeys returns the keys of settings that an organization's templates, parameters, handlers and settings name,
+// except a setting of the owner itself. all is false if there may be more, since a template computes names or there are
+// too many. Settings that see hides are omitted.
 func OtherKeys(r state.Reader, o model.Owner, key string, see See) (keys []string, all bool) {
 	org := lookup.OwnerOfOrganizationID(o.OrgID)
 	found := map[string]bool{}

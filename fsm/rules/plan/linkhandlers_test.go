@@ -23,7 +23,10 @@ func TestHandlersRunWhenLinkTargetsChange(t *testing.T) {
 			if err != nil {
 				return err
 			}
-			_, err = orchestrate.CreateHost(tx, w.Org, e.ID, model.Host{Name: "back", Settings: []model.Setting{{Key: "addr", Property: "ip.eth0"}, {Key: "own", Value: rulestest.Value("1")}}})
+			_, err = orchestrate.CreateHost(tx, w.Org, e.ID, model.Host{
+				Name:     "back",
+				Settings: []model.Setting{{Key: "addr", Property: "ip.eth0"}, {Key: "own", Value: rulestest.Value("1")}},
+			})
 			return err
 		}
 	}
@@ -48,7 +51,10 @@ func TestHandlersRunWhenLinkTargetsChange(t *testing.T) {
 		}
 	}
 	create := func(tx *state.Tx) error {
-		_, err := orchestrate.CreateEnvironment(tx, w.Org, model.Environment{Name: "Other", Settings: []model.Setting{{Key: "where", Value: rulestest.Value("2")}}})
+		_, err := orchestrate.CreateEnvironment(tx, w.Org, model.Environment{
+			Name:     "Other",
+			Settings: []model.Setting{{Key: "where", Value: rulestest.Value("2")}},
+		})
 		return err
 	}
 	destroy := func(tx *state.Tx) error {
@@ -75,7 +81,11 @@ func TestHandlersRunWhenLinkTargetsChange(t *testing.T) {
 		return orchestrate.DeleteHostgroup(tx, w.Org, g.ID)
 	}
 	platform := func(tx *state.Tx) error {
-		_, err := orchestrate.CreatePlatform(tx, w.Org, model.Platform{Name: "P", Driver: model.Driver{ClassName: "a.B"}, Settings: []model.Setting{{Key: "x", Value: rulestest.Value("3")}}})
+		_, err := orchestrate.CreatePlatform(tx, w.Org, model.Platform{
+			Name:     "P",
+			Driver:   model.Driver{ClassName: "a.B"},
+			Settings: []model.Setting{{Key: "x", Value: rulestest.Value("3")}},
+		})
 		return err
 	}
 	unplatform := func(tx *state.Tx) error {
@@ -91,15 +101,25 @@ func TestHandlersRunWhenLinkTargetsChange(t *testing.T) {
 		steps      []func(tx *state.Tx) error
 		runs       []int // changes of lb after each
 	}{
-		{"a machine", env + "Default/hosts/back/settings/addr", []func(tx *state.Tx) error{make1("Default"), adopt, forget, remove}, []int{0, 1, 1, 0}},
-		{"a host", env + "Default/hosts/back/settings/own", []func(tx *state.Tx) error{make1("Default"), adopt, forget, remove}, []int{1, 0, 0, 1}},
-		{"what a host inherits", env + "Default/hosts/back/settings/where", []func(tx *state.Tx) error{make1("Default"), create, move(`{"environment": "Other"}`), destroy}, []int{1, 0, 1, 1}},
+		{"a machine", env + "Default/hosts/back/settings/addr",
+			[]func(tx *state.Tx) error{make1("Default"), adopt, forget, remove}, []int{0, 1, 1, 0}},
+		{"a host", env + "Default/hosts/back/settings/own",
+			[]func(tx *state.Tx) error{make1("Default"), adopt, forget, remove}, []int{1, 0, 0, 1}},
+		{"what a host inherits", env + "Default/hosts/back/settings/where", []func(tx *state.Tx) error{
+			make1("Default"), create, move(`{"environment": "Other"}`), destroy,
+		}, []int{1, 0, 1, 1}},
 		{"an environment", env + "Other/settings/where", []func(tx *state.Tx) error{create, destroy}, []int{1, 1}},
-		{"a name that is given later", env + "Default/hosts/later/settings/own", []func(tx *state.Tx) error{make1("Default"), move(`{"name": "later"}`), move(`{"name": "back"}`), remove}, []int{0, 1, 0, 1}},
-		{"a group", "organizations/Demo/hostgroups/G/settings/vip", []func(tx *state.Tx) error{group(`{"name": "G", "settings": [{"key": "vip", "value": 4}]}`), ungroup}, []int{1, 1}},
+		{"a name that is given later", env + "Default/hosts/later/settings/own", []func(tx *state.Tx) error{
+			make1("Default"), move(`{"name": "later"}`), move(`{"name": "back"}`), remove,
+		}, []int{0, 1, 0, 1}},
+		{"a group", "organizations/Demo/hostgroups/G/settings/vip", []func(tx *state.Tx) error{
+			group(`{"name": "G", "settings": [{"key": "vip", "value": 4}]}`),
+			ungroup,
+		}, []int{1, 1}},
 		{"what a host has of its group", env + "Default/hosts/back/settings/vip", []func(tx *state.Tx) error{make1("Default"),
 			group(`{"name": "G", "hosts": [{"environment": "Default", "host": "back"}, {"environment": "Default", "host": "lb"}], "settings": [{"key": "vip", "value": 4}]}`), ungroup, remove}, []int{0, 1, 1, 0}},
-		{"a platform", "organizations/Demo/platforms/P/settings/x", []func(tx *state.Tx) error{platform, unplatform}, []int{1, 1}},
+		{"a platform", "organizations/Demo/platforms/P/settings/x",
+			[]func(tx *state.Tx) error{platform, unplatform}, []int{1, 1}},
 	} {
 		w.Set(w.Context(lb, "web"), model.Setting{Key: "port", Link: c.link, Value: rulestest.Value("0")})
 		w.Finish(lb)

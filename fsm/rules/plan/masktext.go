@@ -15,16 +15,20 @@ import (
 	"github.com/muster-hq/muster/fsm/state"
 )
 
-// shortSecret is the length up to which a secret is masked only where it stands alone: it is a part of many other words.
+// shortSecret is the length up to which a secret is masked only where it stands alone: it is a part of many other
+// words.
 const shortSecret = 3
 
-// MaxMasked is the length of the longest text that MaskTexts can mask. The work grows with the length and with the number of secrets.
+// MaxMasked is the length of the longest text that MaskTexts can mask. The work grows with the length and with the
+// number of secrets.
 const MaxMasked = 64 << 10
 
-// maxCuts is the number of places in a string beside which parts of secrets are masked. The agent and the server make one each.
+// maxCuts is the number of places in a string beside which parts of secrets are masked. The agent and the server make
+// one each.
 const maxCuts = 4
 
-// MaskTexts masks the present and former secrets of a host in strings that its machine reported, of at most MaxMasked bytes.
+// MaskTexts masks the present and former secrets of a host in strings that its machine reported, of at most MaxMasked
+// bytes.
 func MaskTexts(r state.Reader, hostID string, texts ...string) []string {
 	h, ok := state.Get[model.HostRow](r, hostID)
 	if !ok {
@@ -48,9 +52,11 @@ func MaskJobSecrets(text string) string {
 	return regexp.MustCompile(`(/api/boot/)[\w.-]+|muster-enroll-1\.[\w-]+`).ReplaceAllString(text, "${1}"+lookup.MaskText)
 }
 
-// StripEscapes returns valid UTF-8 without escape sequences and control characters, with which a machine could control its reader's terminal.
+// StripEscapes returns valid UTF-8 without escape sequences and control characters, with which a machine could control
+// its reader's terminal.
 func StripEscapes(text string) string {
-	text = regexp.MustCompile(`\x1b(\[[0-?]*[ -/]*[@-~]|\][^\a\x1b\n]*|[ -/]*[0-~])`).ReplaceAllString(strings.ToValidUTF8(text, "?"), "")
+	text = regexp.MustCompile(`\x1b(\[[0-?]*[ -/]*[@-~]|\][^\a\x1b\n]*|[ -/]*[0-~])`).
+		ReplaceAllString(strings.ToValidUTF8(text, "?"), "")
 	return strings.Map(func(r rune) rune {
 		if unicode.IsControl(r) && r != '\n' && r != '\t' {
 			return -1
@@ -71,20 +77,25 @@ func knownSecrets(r state.Reader, h *model.HostRow) []string {
 			return present // its organization is being deleted
 		}
 	}
-	former = slices.DeleteFunc(former, func(s string) bool { _, has := slices.BinarySearch(present, s); return has })
+	former = slices.DeleteFunc(former, func(s string) bool {
+		_, has := slices.BinarySearch(present, s)
+		return has
+	})
 	return append(former[max(0, len(former)-maxFormerSecrets):], present...)
 }
 
 // SecretHistory returns the content for AppliedRow.Secrets, with the present secrets of a host added.
 func SecretHistory(r state.Reader, h *model.HostRow) []byte { return model.ToJSON(knownSecrets(r, h)) }
 
-// formsOf returns the ways in which programs print secrets: as they are, line by line, and quoted for JSON, a shell or a URL.
+// formsOf returns the ways in which programs print secrets: as they are, line by line, and quoted for JSON, a shell or
+// a URL.
 func formsOf(secrets []string) []string {
 	var out []string
 	for _, s := range ends(secrets) {
 		quoted, _ := json.Marshal(s) // cannot fail
 		plain := strings.NewReplacer(`\`, `\\`, `"`, `\"`, "\n", `\n`, "\r", `\r`, "\t", `\t`).Replace(s)
-		out = append(out, s, string(quoted[1:len(quoted)-1]), plain, strings.ReplaceAll(s, "'", `'\''`), strings.ReplaceAll(s, "'", `\'`),
+		out = append(out, s, string(quoted[1:len(quoted)-1]), plain,
+			strings.ReplaceAll(s, "'", `'\''`), strings.ReplaceAll(s, "'", `\'`),
 			url.QueryEscape(s), url.PathEscape(s), base64.StdEncoding.EncodeToString([]byte(s)))
 	}
 	for _, s := range secrets {
@@ -155,7 +166,8 @@ func atCuts(text string, forms []string) (found []span) {
 	if !strings.Contains(text, " bytes left out") {
 		return nil
 	}
-	for _, cut := range regexp.MustCompile(`\n(\[|\.\.\. )\d+ bytes left out(\]| \.\.\.)\n`).FindAllStringIndex(text, maxCuts) {
+	for _, cut := range regexp.MustCompile(`\n(\[|\.\.\. )\d+ bytes left out(\]| \.\.\.)\n`).
+		FindAllStringIndex(text, maxCuts) {
 		head := text[:cut[0]]
 		tail := text[cut[1]:]
 		for _, f := range forms {

@@ -6,7 +6,8 @@ import (
 	"testing"
 )
 
-// TestMaskingHostileTextsTakesSeconds masks strings that agents can make up to keep the server busy. Without bounds it takes hours.
+// TestMaskingHostileTextsTakesSeconds masks strings that agents can make up to keep the server busy. Without bounds it
+// takes hours.
 func TestMaskingHostileTextsTakesSeconds(t *testing.T) {
 	t.Parallel()
 	var lines strings.Builder

@@ -8,8 +8,8 @@ import (
 	"github.com/muster-hq/muster/fsm/model"
 )
 
-// MergeTasks returns one list with the result of several lists of tasks for one application, the oldest first. A resource gets only its
-// last state, and an action runs once, after the resources.
+// MergeTasks returns one list with the result of several lists of tasks for one application, the oldest first. A
+// resource gets only its last state, and an action runs once, after the resources.
 func MergeTasks(lists ...[]model.Task) []model.Task {
 	var out []model.Task
 	restarts := map[string][]resourceKey{} // the files for which a task restarts its service, by doneKey
@@ -20,7 +20,9 @@ func MergeTasks(lists ...[]model.Task) []model.Task {
 		entries = mergeEntryOrder(entries, list)
 		repeated := map[string]bool{}
 		verbs := map[resourceKey]string{}
-		repository := slices.IndexFunc(list, func(t model.Task) bool { return t.Collection == model.TypeRepositories && t.Verb == VerbApply })
+		repository := slices.IndexFunc(list, func(t model.Task) bool {
+			return t.Collection == model.TypeRepositories && t.Verb == VerbApply
+		})
 		for i := range list {
 			t := &list[i]
 			repeated[doneKey(t)] = true
@@ -76,8 +78,8 @@ func MergeTasks(lists ...[]model.Task) []model.Task {
 	return out
 }
 
-// mergeEntryOrder adds the entries that a list applies to those of earlier lists. An entry keeps its position, unless the list has it
-// before another one that it would then follow.
+// mergeEntryOrder adds the entries that a list applies to those of earlier lists. An entry keeps its position, unless
+// the list has it before another one that it would then follow.
 func mergeEntryOrder(order []resourceKey, list []model.Task) []resourceKey {
 	next := len(order) // position of the entry that follows in the list
 	for _, t := range slices.Backward(list) {
@@ -124,8 +126,10 @@ func phase(t *model.Task, early bool) int {
 		kind = "absent groups"
 	}
 	return part + parts*slices.Index([]string{
-		first, model.TypeGroups, model.TypeUsers, "absent groups", string(model.BeforePackages), beforeRepositories, model.TypeRepositories,
-		model.TypePackages, string(model.BeforeFiles), string(model.BeforeServices), model.TypeServices, string(model.AfterServices), last,
+		first, model.TypeGroups, model.TypeUsers, "absent groups", string(model.BeforePackages),
+		beforeRepositories, model.TypeRepositories,
+		model.TypePackages, string(model.BeforeFiles), string(model.BeforeServices),
+		model.TypeServices, string(model.AfterServices), last,
 	}, kind)
 }
 
@@ -134,8 +138,8 @@ func RunsPrograms(tasks []model.Task) bool {
 	return slices.ContainsFunc(tasks, func(t model.Task) bool { return t.Collection == collectionExecutables })
 }
 
-// JoinTasks is MergeTasks for lists that may have tasks of several applications. The applications keep the order in which they first appear.
-// A failed expansion is dropped if a later list has tasks of its application.
+// JoinTasks is MergeTasks for lists that may have tasks of several applications. The applications keep the order in
+// which they first appear. A failed expansion is dropped if a later list has tasks of its application.
 func JoinTasks(lists ...[]model.Task) (out []model.Task) {
 	var names []string
 	byApp := map[string][][]model.Task{}
@@ -146,7 +150,9 @@ func JoinTasks(lists ...[]model.Task) (out []model.Task) {
 			if byApp[name] == nil {
 				names = append(names, name)
 			}
-			earlier := slices.DeleteFunc(byApp[name], func(l []model.Task) bool { return len(l) == 1 && l[0].Collection == collectionApplications })
+			earlier := slices.DeleteFunc(byApp[name], func(l []model.Task) bool {
+				return len(l) == 1 && l[0].Collection == collectionApplications
+			})
 			byApp[name] = append(earlier, movedTasks(list[from:to], 0, -from))
 		}
 	}
@@ -160,8 +166,8 @@ func JoinTasks(lists ...[]model.Task) (out []model.Task) {
 	return out
 }
 
-// partAt returns the application whose tasks begin at a position of a list, and where they end. They include the tasks that hand its
-// resources over to other applications: these come between its releases, or restart services for them.
+// partAt returns the application whose tasks begin at a position of a list, and where they end. They include the tasks
+// that hand its resources over to other applications: these come between its releases, or restart services for them.
 func partAt(list []model.Task, from int) (name string, to int) {
 	name = list[from].Origin.Application
 	to = from + 1
@@ -179,7 +185,8 @@ func partAt(list []model.Task, from int) (name string, to int) {
 	return name, to
 }
 
-// movedTasks returns pending copies of tasks that are numbered from first. Their references to other tasks move by an offset.
+// movedTasks returns pending copies of tasks that are numbered from first. Their references to other tasks move by an
+// offset.
 func movedTasks(tasks []model.Task, first, offset int) []model.Task {
 	out := make([]model.Task, len(tasks))
 	for i, t := range tasks {

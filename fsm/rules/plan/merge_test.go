@@ -29,7 +29,9 @@ func TestMergeTasksKeepsTheLastStateInOrder(t *testing.T) {
 	for _, m := range merged {
 		got = append(got, fmt.Sprint(m.OrderNum, " ", m.Description, m.Restart))
 	}
-	if want := []string{"0 release[]", "1 package[]", "2 b[]", "3 a[]", "4 service[2 3]", "5 run b[]"}; !slices.Equal(got, want) {
+	if want := []string{
+		"0 release[]", "1 package[]", "2 b[]", "3 a[]", "4 service[2 3]", "5 run b[]",
+	}; !slices.Equal(got, want) {
 		t.Errorf("got %q, want %q", got, want)
 	}
 }
@@ -43,7 +45,8 @@ func TestMergeTasksKeepsTheOrderOfEntries(t *testing.T) {
 		return tasks
 	}
 	got := ""
-	for _, m := range MergeTasks(entries(model.BeforeServices, "b", "d", "e"), entries(model.BeforeServices, "b", "c", "d"), entries(model.BeforePackages, "a")) {
+	for _, m := range MergeTasks(entries(model.BeforeServices, "b", "d", "e"),
+		entries(model.BeforeServices, "b", "c", "d"), entries(model.BeforePackages, "a")) {
 		got += m.Resource
 	}
 	if got != "abcde" {
@@ -64,7 +67,10 @@ func TestJoinTasksKeepsHandOversWithTheirRemoval(t *testing.T) {
 	shared := task("b", VerbApply, model.TypeFiles, "/shared")
 	web := func(restart ...int) model.Task { return task("b", VerbApply, model.TypeServices, "web", restart...) }
 	other := []model.Task{task("c", VerbApply, model.TypeFiles, "/c")}
-	next := []model.Task{task("b", VerbRelease, model.TypeFiles, "/b"), task("b", VerbRelease, model.TypeServices, "web", 0)}
+	next := []model.Task{
+		task("b", VerbRelease, model.TypeFiles, "/b"),
+		task("b", VerbRelease, model.TypeServices, "web", 0),
+	}
 	line := func(lists ...[]model.Task) (out []string) {
 		for _, list := range lists {
 			for _, t := range list {

@@ -19,15 +19,20 @@ func TestEntriesThatWouldUndoEachOtherAreRefused(t *testing.T) {
 	}
 	for want, entries := range map[string][]string{
 		`add "conf/a.ini" to its exclude`: {archive, key("/opt/shop-1/conf/a.ini")},
-		`add "b.ini" to its exclude`:      {archive, entry("links", "l", `"path": "/opt/shop", "target": "shop-1"`), key("/opt/shop/b.ini")},
-		`add "log" to its exclude`:        {archive, entry("links", "l", `"path": "/opt/shop-1/log", "target": "/var/log"`)},
-		`add "a" to its exclude`:          {entry("archives", "a", `"path": "/etc", "source": "/etc/b"`)},
-		`change it in the repository`:     {checkout, key("/srv/a.ini")},
-		`both describe the name web`:      {host("a", `"Web"`), host("web", "")},
+		`add "b.ini" to its exclude`: {
+			archive,
+			entry("links", "l", `"path": "/opt/shop", "target": "shop-1"`),
+			key("/opt/shop/b.ini"),
+		},
+		`add "log" to its exclude`:    {archive, entry("links", "l", `"path": "/opt/shop-1/log", "target": "/var/log"`)},
+		`add "a" to its exclude`:      {entry("archives", "a", `"path": "/etc", "source": "/etc/b"`)},
+		`change it in the repository`: {checkout, key("/srv/a.ini")},
+		`both describe the name web`:  {host("a", `"Web"`), host("web", "")},
 	} {
 		w.Refused(model.Invalid, want, withEntries(w, entries...))
 	}
-	w.Do(withEntries(w, entry("archives", "a", shop+`, "exclude": ["conf"]`), key("/opt/shop-1/conf/a.ini"), host("a", `"a"`),
+	w.Do(withEntries(w, entry("archives", "a", shop+`, "exclude": ["conf"]`),
+		key("/opt/shop-1/conf/a.ini"), host("a", `"a"`),
 		checkout, entry("lines", "l", `"path": "/srv/.env", "line": "A=1", "create": true`)))
 }
 
@@ -40,7 +45,8 @@ func TestOtherGroupsOrOverlapOfTwoApplicationsShowInTheHostsStatus(t *testing.T)
 	} {
 		s := rulestest.NewSite(t, 1)
 		h := s.IDs["h00"]
-		s.App(`{"name": "first", "users": [{"name": "u", "groups": ["a", "b"]}], "resources": [` + entry("archives", "a", `"path": "/opt", "source": "/a"`) + `]}`)
+		s.App(`{"name": "first", "users": [{"name": "u", "groups": ["a", "b"]}], "resources": [` +
+			entry("archives", "a", `"path": "/opt", "source": "/a"`) + `]}`)
 		s.App(`{"name": "second", ` + second + `}`)
 		for _, name := range []string{"first", "second"} {
 			s.Do(s.Install(h, name))

@@ -14,8 +14,8 @@ import (
 type owed struct {
 	keys      map[resourceKey]bool // of tasks that failed, were skipped or undone, or still may be
 	leftovers []model.Resource     // that the application no longer declares, but the machine may have
-	// applied is set if the change that left something undone was canceled or deleted. Then all that differs from it is owed, so that no
-	// resource is released without its successor.
+	// applied is set if the change that left something undone was canceled or deleted. Then all that differs from it is
+	// owed, so that no resource is released without its successor.
 	applied map[resourceKey]*model.Task
 }
 
@@ -26,14 +26,16 @@ func (o *owed) mayInclude(ref model.ResourceRef) bool {
 	return o.applied != nil || o.keys[resourceKey{ref.Type, ref.Key}]
 }
 
-// includes reports whether a task must run although its description is unchanged. The result does not depend on secrets.
+// includes reports whether a task must run although its description is unchanged. The result does not depend on
+// secrets.
 func (o *owed) includes(t *model.Task) bool {
 	key := keyOfTask(t)
 	return o.keys[key] || (o.applied != nil && (t.Secret || len(t.Restart) > 0 || whyNotApplied(o.applied[key], t) != ""))
 }
 
-// listOwed returns what the machine lacks of the current application. was is the document from which the change is planned. last says
-// that no later change can make up for one that is still open. A host whose changes succeed costs two reads.
+// listOwed returns what the machine lacks of the current application. was is the document from which the change is
+// planned. last says that no later change can make up for one that is still open. A host whose changes succeed costs
+// two reads.
 func (p *planner) listOwed(was *model.Application, last bool) *owed {
 	o := &owed{}
 	failed := p.failedTasks()
@@ -112,8 +114,8 @@ func (p *planner) ownTasks(c *model.Change) (out []*model.Task) {
 	return out
 }
 
-// failedTasks returns the own tasks whose failure is unresolved, except those of canceled changes. If a secret decided where a change
-// failed, all its tasks count.
+// failedTasks returns the own tasks whose failure is unresolved, except those of canceled changes. If a secret decided
+// where a change failed, all its tasks count.
 func (p *planner) failedTasks() (out []*model.Task) {
 	changes := state.List[model.Change](p.r, model.FailedChangesOf(p.host.ID))
 	if len(changes) == 0 {
@@ -144,7 +146,8 @@ func (p *planner) failedTasks() (out []*model.Task) {
 	return out
 }
 
-// leftover is a resource that a machine may have and that its application no longer declares. Only what its last task says is known.
+// leftover is a resource that a machine may have and that its application no longer declares. Only what its last task
+// says is known.
 type leftover struct {
 	model.Resource
 	ref   model.ResourceRef
@@ -153,7 +156,11 @@ type leftover struct {
 }
 
 func leftoverOf(t *model.Task) leftover {
-	return leftover{ref: model.ResourceRef{Type: t.Collection, Key: t.Resource, Name: t.Origin.Name}, risky: t.Risky, place: t.Place}
+	return leftover{
+		ref:   model.ResourceRef{Type: t.Collection, Key: t.Resource, Name: t.Origin.Name},
+		risky: t.Risky,
+		place: t.Place,
+	}
 }
 
 func (l leftover) Ref() model.ResourceRef { return l.ref }

@@ -8,7 +8,8 @@ import (
 	"github.com/muster-hq/muster/fsm/state"
 )
 
-// PathOrigins returns who has chosen the values of model.PathKeys for a host, by key. Of several spellings the least trusted counts.
+// PathOrigins returns who has chosen the values of model.PathKeys for a host, by key. Of several spellings the least
+// trusted counts.
 func PathOrigins(r state.Reader, host *model.HostRow) map[string]model.PathOrigin {
 	attachment, _, err := lookup.DistributionOf(r, host.OrgID, host.ID)
 	if err != nil {

@@ -138,7 +138,15 @@ func Apply(r state.Reader, ctx *model.ContextRow) Draft {
 
 // applyExcept returns a new draft that applies the current application without some resources.
 func (p *planner) applyExcept(except map[model.ResourceRef]bool) Draft {
-	p = &planner{r: p.r, host: p.host, ctx: p.ctx, app: p.app, described: p.described, failed: p.failed, done: map[string]int{}}
+	p = &planner{
+		r:         p.r,
+		host:      p.host,
+		ctx:       p.ctx,
+		app:       p.app,
+		described: p.described,
+		failed:    p.failed,
+		done:      map[string]int{},
+	}
 	p.draft = Draft{Description: "Apply application " + p.app.Name, Contents: map[int][]byte{}}
 	if p.failed != nil {
 		return p.failure(p.draft.Description, p.failed)
@@ -151,8 +159,8 @@ func (p *planner) applyExcept(except map[model.ResourceRef]bool) Draft {
 	return p.draft
 }
 
-// Rebuild plans to apply all resources of all applications of a host, in the order of their installation. It also removes the resources
-// whose removal never reached the machine.
+// Rebuild plans to apply all resources of all applications of a host, in the order of their installation. It also
+// removes the resources whose removal never reached the machine.
 func Rebuild(r state.Reader, hostID string) Draft {
 	host, ok := state.Get[model.HostRow](r, hostID)
 	if !ok {
@@ -181,8 +189,8 @@ func Rebuild(r state.Reader, hostID string) Draft {
 	return p.draft
 }
 
-// restartShared repeats the tasks of the services that an earlier application declares too, so that they also restart for the files of
-// this one. first has the services as they were first declared, and gets the new ones.
+// restartShared repeats the tasks of the services that an earlier application declares too, so that they also restart
+// for the files of this one. first has the services as they were first declared, and gets the new ones.
 func (p *planner) restartShared(first map[string]*model.Service) {
 	for i := range p.app.Document.Services {
 		own := ServiceOn(p.ctx, &p.app.Document.Services[i])
@@ -210,8 +218,13 @@ type resourceKey struct{ collection, resource string }
 // task returns a new task for the current application.
 func (p *planner) task(r model.ResourceRef, verb, description string) model.Task {
 	return model.Task{
-		Description: description, Status: model.TaskPending, Collection: r.Type, Resource: r.Key, Verb: verb,
-		Origin: model.Origin{Application: p.app.Name, Type: r.Type, Name: r.Name}, AppID: p.app.ID,
+		Description: description,
+		Status:      model.TaskPending,
+		Collection:  r.Type,
+		Resource:    r.Key,
+		Verb:        verb,
+		Origin:      model.Origin{Application: p.app.Name, Type: r.Type, Name: r.Name},
+		AppID:       p.app.ID,
 	}
 }
 
@@ -250,8 +263,8 @@ func (p *planner) applyAll() {
 // aptSettings is the directory of apt's keys, logins and preferences.
 const aptSettings = "/etc/apt/"
 
-// inOrder sorts resources for application. Files that repositories need come before these: the keys that they name, and apt's
-// settings. Other files follow the packages, which may create their directories and owners.
+// inOrder sorts resources for application. Files that repositories need come before these: the keys that they name, and
+// apt's settings. Other files follow the packages, which may create their directories and owners.
 func inOrder(doc *model.Application) []model.Resource {
 	all := doc.Resources()
 	if len(doc.Repositories) == 0 {
@@ -265,7 +278,8 @@ func inOrder(doc *model.Application) []model.Resource {
 	}
 	var early, rest []model.Resource
 	for _, r := range all {
-		if f, ok := r.(*model.File); ok && f.Place == "" && (strings.HasPrefix(f.Path, aptSettings) || slices.Contains(keys, f.Path)) {
+		if f, ok := r.(*model.File); ok && f.Place == "" &&
+			(strings.HasPrefix(f.Path, aptSettings) || slices.Contains(keys, f.Path)) {
 			early = append(early, r)
 		} else {
 			rest = append(rest, r)
@@ -275,8 +289,8 @@ func inOrder(doc *model.Application) []model.Resource {
 	return slices.Insert(rest, first, early...)
 }
 
-// apply adds the task that applies and then watches a resource, unless the draft has it already. An error, for instance of a
-// template, becomes the task's.
+// apply adds the task that applies and then watches a resource, unless the draft has it already. An error, for instance
+// of a template, becomes the task's.
 func (p *planner) apply(r model.Resource) {
 	r, owners, err := p.withSecrets(r)
 	if err == nil {
@@ -304,7 +318,8 @@ func (p *planner) apply(r model.Resource) {
 		if err != nil {
 			t.Fail = collection.Noun(t.Collection) + " " + t.Origin.Name + ": " + err.Error()
 		}
-		// A service restarts when a file of its application changed: its package may have started it before the file was there.
+		// A service restarts when a file of its application changed: its package may have started it before the file was
+		// there.
 		if s, ok := r.(*model.Service); ok && mayRun(s) {
 			t.Restart = slices.Clone(p.files)
 		}
@@ -323,7 +338,8 @@ func (p *planner) plan(r model.Resource) model.Task {
 	return p.draft.Tasks[p.done[doneKey(&t)]]
 }
 
-// onHost returns a resource as needed on the host: a service with the host's override, a user with the hash of the password.
+// onHost returns a resource as needed on the host: a service with the host's override, a user with the hash of the
+// password.
 func (p *planner) onHost(r model.Resource) (model.Resource, error) {
 	switch r := r.(type) {
 	case *model.Service:
@@ -352,7 +368,8 @@ func (p *planner) content(f *model.File, t *model.Task, want map[string]any) err
 		start, end := f.Marks()
 		p.draft.noteTemplate(t, digest+start+end)
 	}
-	if digest := p.app.Files[f.Name].Content; f.Verbatim() && digest != state.Digest(nil) { // it is stored as the host needs it
+	// It is stored as the host needs it.
+	if digest := p.app.Files[f.Name].Content; f.Verbatim() && digest != state.Digest(nil) {
 		t.Content = digest
 		return nil
 	}

@@ -28,7 +28,8 @@ func TestInstallPlan(t *testing.T) {
 		_, err := orchestrate.InstallApplication(tx, w.Org, h, model.ApplicationContext{Application: "full"})
 		return err
 	})
-	const want = "apply groups g, apply users u, apply packages p, apply directories /d, apply files /a, apply files /b, apply files /run.sh, " +
+	const want = "apply groups g, apply users u, apply packages p, apply directories /d, apply files /a, " +
+		"apply files /b, apply files /run.sh, " +
 		"apply services on restart[4 5 6], apply services off, act executables /run.sh run"
 	if got := w.Steps(h); got != want {
 		t.Errorf("got\n%s\nwant\n%s", got, want)
@@ -38,9 +39,14 @@ func TestInstallPlan(t *testing.T) {
 		t.Errorf("change %+v", c)
 	}
 	for i, wantJSON := range map[int]string{
-		0: `{"ensure":"present","gid":7}`, 1: `{"createHome":true,"ensure":"present","group":"g","home":"/home/u","passwordHash":"$6$x$y"}`,
-		2: `{"ensure":"present"}`, 3: `{"ensure":"present","mode":"755"}`, 4: `{"ensure":"present","mode":"644","owner":"root"}`,
-		5: `{"content":"","ensure":"present"}`, 7: `{"enabled":true,"running":true}`, 8: `{"enabled":false,"running":false}`,
+		0: `{"ensure":"present","gid":7}`,
+		1: `{"createHome":true,"ensure":"present","group":"g","home":"/home/u","passwordHash":"$6$x$y"}`,
+		2: `{"ensure":"present"}`,
+		3: `{"ensure":"present","mode":"755"}`,
+		4: `{"ensure":"present","mode":"644","owner":"root"}`,
+		5: `{"content":"","ensure":"present"}`,
+		7: `{"enabled":true,"running":true}`,
+		8: `{"enabled":false,"running":false}`,
 	} {
 		if got := string(c.Tasks[i].Want); got != wantJSON {
 			t.Errorf("task %d wants %s, not %s", i, got, wantJSON)
@@ -67,10 +73,14 @@ func TestClearPasswordIsHashedOnce(t *testing.T) {
 	h := w.Host("h1", "people")
 	var wants []string
 	for range 2 {
-		w.Do(func(tx *state.Tx) error { _, err := orchestrate.Rebuild(tx, w.Org, h); return err })
+		w.Do(func(tx *state.Tx) error {
+			_, err := orchestrate.Rebuild(tx, w.Org, h)
+			return err
+		})
 		c := w.Change(h)
 		wants = append(wants, string(c.Tasks[0].Want))
-		if c.Tasks[0].Fail != "" || strings.Contains(wants[0], "sesame") || !strings.Contains(wants[0], `"passwordHash":"$6$`) {
+		if c.Tasks[0].Fail != "" || strings.Contains(wants[0], "sesame") ||
+			!strings.Contains(wants[0], `"passwordHash":"$6$`) {
 			t.Errorf("task %+v wants %s", c.Tasks[0], wants[0])
 		}
 		if got := string(c.Tasks[1].Want); got != `{"ensure":"present","passwordHash":"!"}` {
@@ -106,10 +116,12 @@ func TestTemplateErrorBecomesTheTasks(t *testing.T) {
 		_, err := orchestrate.InstallApplication(tx, w.Org, h, model.ApplicationContext{Application: "full"})
 		return err
 	})
-	if fail := w.Change(h).Tasks[4].Fail; !strings.Contains(fail, "file a: line 2, column") || !strings.Contains(fail, "missing") {
+	if fail := w.Change(h).Tasks[4].Fail; !strings.Contains(fail, "file a: line 2, column") ||
+		!strings.Contains(fail, "missing") {
 		t.Errorf("got %q", fail)
 	}
-	if _, err := plan.RenderHostFile(w.DB.Local(), w.Org, h, "full", "a", plan.SeeAll); model.CodeOf(err) != model.Invalid || !strings.Contains(err.Error(), "line 2") {
+	if _, err := plan.RenderHostFile(w.DB.Local(), w.Org, h, "full", "a",
+		plan.SeeAll); model.CodeOf(err) != model.Invalid || !strings.Contains(err.Error(), "line 2") {
 		t.Errorf("rendering: %v", err)
 	}
 }
@@ -132,7 +144,8 @@ func TestUninstallKeepsWhatIsShared(t *testing.T) {
 	}
 	without := plan.Uninstall(view, ctx, false, false)
 	uninstall(true)
-	const rest = "release services off stop, apply users u, apply packages p, apply files /b, release files /run.sh, release files /a, " +
+	const rest = "release services off stop, apply users u, apply packages p, apply files /b, release files /run.sh, " +
+		"release files /a, " +
 		"release directories /d, apply services on restart[3 4 5], release groups g, release services off restart[3 4 5]"
 	if got := w.Steps(h); got != "act executables /run.sh run, "+strings.ReplaceAll(rest, "3 4 5", "4 5 6") {
 		t.Errorf("got\n%s", got)
@@ -164,17 +177,20 @@ func TestRepositories(t *testing.T) {
 		_, err := orchestrate.InstallApplication(tx, w.Org, h, model.ApplicationContext{Application: "debs"})
 		return err
 	})
-	const want = "apply files /srv/key.asc, apply files /etc/apt/auth.conf.d/r.conf, apply repos r, apply repos shared, apply packages p, " +
+	const want = "apply files /srv/key.asc, apply files /etc/apt/auth.conf.d/r.conf, apply repos r, " +
+		"apply repos shared, apply packages p, " +
 		"apply files /etc/p.conf, apply services s restart[0 1 5]"
 	if got := w.Steps(h); got != want {
 		t.Errorf("got\n%s\nwant\n%s", got, want)
 	}
-	if got := string(w.Change(h).Tasks[2].Want); got != `{"ensure":"present","location":"[signed-by=/srv/key.asc] https://deb.example.com s main"}` {
+	if got := string(w.Change(h).Tasks[2].Want); got !=
+		`{"ensure":"present","location":"[signed-by=/srv/key.asc] https://deb.example.com s main"}` {
 		t.Errorf("repository r wants %s", got)
 	}
 	w.Finish(h)
 	w.Do(func(tx *state.Tx) error {
-		_, err := orchestrate.UpdateApplication(tx, w.Org, appID, []byte(`{"repositories":[{"name":"r","location":"https://deb.example.com t main"}]}`), orchestrate.Trigger{})
+		_, err := orchestrate.UpdateApplication(tx, w.Org, appID,
+			[]byte(`{"repositories":[{"name":"r","location":"https://deb.example.com t main"}]}`), orchestrate.Trigger{})
 		return err
 	})
 	if got := w.Steps(h); got != "apply repos shared, apply repos r" {
@@ -198,9 +214,10 @@ func TestLiveActions(t *testing.T) {
 		want, wantJSON string
 		do             func(tx *state.Tx) (*model.Change, error)
 	}{
-		{"apply files /a", `{"content":"","ensure":"present","mode":"644","owner":"root"}`, func(tx *state.Tx) (*model.Change, error) {
-			return orchestrate.ApplyFile(tx, w.Org, h, "full", "a")
-		}},
+		{"apply files /a", `{"content":"","ensure":"present","mode":"644","owner":"root"}`,
+			func(tx *state.Tx) (*model.Change, error) {
+				return orchestrate.ApplyFile(tx, w.Org, h, "full", "a")
+			}},
 		{"act services on restart", "", func(tx *state.Tx) (*model.Change, error) {
 			return orchestrate.RunServiceAction(tx, w.Org, h, "full", "on", "restart")
 		}},
@@ -219,9 +236,10 @@ func TestLiveActions(t *testing.T) {
 		{"apply packages p", `{"ensure":"latest"}`, func(tx *state.Tx) (*model.Change, error) {
 			return orchestrate.RunPackageAction(tx, w.Org, h, "full", "p", "update", "")
 		}},
-		{"apply files /a, act services on restart", `{"content":"","ensure":"present","mode":"644","owner":"root"}`, func(tx *state.Tx) (*model.Change, error) {
-			return orchestrate.RunHandler(tx, w.Org, h, "full", "first")
-		}},
+		{"apply files /a, act services on restart", `{"content":"","ensure":"present","mode":"644","owner":"root"}`,
+			func(tx *state.Tx) (*model.Change, error) {
+				return orchestrate.RunHandler(tx, w.Org, h, "full", "first")
+			}},
 	} {
 		var key string
 		w.Do(func(tx *state.Tx) error {
@@ -236,7 +254,10 @@ func TestLiveActions(t *testing.T) {
 		}
 		w.Finish(h)
 	}
-	w.Do(func(tx *state.Tx) error { _, err := orchestrate.Rebuild(tx, w.Org, h); return err })
+	w.Do(func(tx *state.Tx) error {
+		_, err := orchestrate.Rebuild(tx, w.Org, h)
+		return err
+	})
 	if got := w.Steps(h); !strings.HasPrefix(got, "apply groups g, ") || strings.Contains(got, "act") {
 		t.Errorf("rebuild: %s", got)
 	}
@@ -284,19 +305,22 @@ func TestDisableIsRemembered(t *testing.T) {
 	if err != nil {
 		t.Fatal(err)
 	}
-	if doc := document.ApplicationContext(w.DB.Local(), ctx, lookup.Show{}); string(model.ToJSON(doc.Services)) != `[{"name":"on","enabled":false}]` {
+	if doc := document.ApplicationContext(w.DB.Local(), ctx,
+		lookup.Show{}); string(model.ToJSON(doc.Services)) != `[{"name":"on","enabled":false}]` {
 		t.Errorf("overrides %s", model.ToJSON(doc.Services))
 	}
 	w.Finish(h)
 	w.Do(func(tx *state.Tx) error {
-		_, err := orchestrate.UpdateContext(tx, w.Org, h, "full", []byte(`{"services":[{"name":"off","enabled":true}]}`), orchestrate.Trigger{})
+		_, err := orchestrate.UpdateContext(tx, w.Org, h, "full",
+			[]byte(`{"services":[{"name":"off","enabled":true}]}`), orchestrate.Trigger{})
 		return err
 	})
 	if got := w.Steps(h); got != "apply services on, apply services off" {
 		t.Errorf("switched: %s", got)
 	}
 	w.Refused(model.Invalid, `names "z"`, func(tx *state.Tx) error {
-		_, err := orchestrate.UpdateContext(tx, w.Org, h, "full", []byte(`{"services":[{"name":"z"}]}`), orchestrate.Trigger{})
+		_, err := orchestrate.UpdateContext(tx, w.Org, h, "full",
+			[]byte(`{"services":[{"name":"z"}]}`), orchestrate.Trigger{})
 		return err
 	})
 }
@@ -322,7 +346,8 @@ func TestChangedApplicationIsApplied(t *testing.T) {
 	}
 	w.Finish(h)
 	update(`{"directories":[]}`, orchestrate.Trigger{Force: true})
-	if got := w.Steps(h); !strings.HasPrefix(got, "apply groups g, apply packages q") || !strings.HasSuffix(got, "release directories /d") {
+	if got := w.Steps(h); !strings.HasPrefix(got, "apply groups g, apply packages q") ||
+		!strings.HasSuffix(got, "release directories /d") {
 		t.Errorf("by force: %s", got)
 	}
 }
@@ -359,12 +384,16 @@ func TestRetry(t *testing.T) {
 		t.Errorf("state %s", s)
 	}
 	w.Content(appID, "b", "now there")
-	if got, want := w.Steps(h), "apply files /b, apply files /run.sh, apply services on restart[0 1], apply services off"; got != want {
+	if got, want := w.Steps(
+		h), "apply files /b, apply files /run.sh, apply services on restart[0 1], apply services off"; got != want {
 		t.Errorf("after the upload: %s, want %s", got, want)
 	}
 	w.Finish(h)
 	retry := func(skip bool) {
-		w.Do(func(tx *state.Tx) error { _, err := orchestrate.RetryChange(tx, w.Org, h, 0, skip); return err })
+		w.Do(func(tx *state.Tx) error {
+			_, err := orchestrate.RetryChange(tx, w.Org, h, 0, skip)
+			return err
+		})
 	}
 	retry(true)
 	const want = "apply files /b, apply files /run.sh, apply services on restart[0 1], act services on restart, apply services off"
@@ -409,15 +438,18 @@ func TestDemoLoadBalancer(t *testing.T) {
 	h := w.Host("lb")
 	w.Do(func(tx *state.Tx) error {
 		_, err := orchestrate.InstallApplication(tx, w.Org, h, model.ApplicationContext{
-			Application: "Cluster-LoadBalancer", Settings: []model.Setting{{Key: "upstream", Value: rulestest.Value(`["10.0.0.1:80"]`)}},
+			Application: "Cluster-LoadBalancer",
+			Settings:    []model.Setting{{Key: "upstream", Value: rulestest.Value(`["10.0.0.1:80"]`)}},
 		})
 		return err
 	})
-	if got := w.Steps(h); got != "apply packages nginx, apply files /etc/nginx/nginx.conf, apply services nginx restart[1]" {
+	if got := w.Steps(h); got !=
+		"apply packages nginx, apply files /etc/nginx/nginx.conf, apply services nginx restart[1]" {
 		t.Errorf("install: %s", got)
 	}
 	got, _ := state.Content(w.DB.Local(), w.Org, w.Change(h).Tasks[1].Content)
-	if !strings.Contains(string(got), "    server 10.0.0.1:80 fail_timeout=30s;\n") || strings.Contains(string(got), "<#") {
+	if !strings.Contains(string(got), "    server 10.0.0.1:80 fail_timeout=30s;\n") ||
+		strings.Contains(string(got), "<#") {
 		t.Errorf("rendered:\n%s", got)
 	}
 	w.Finish(h)

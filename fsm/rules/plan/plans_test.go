@@ -47,7 +47,8 @@ func TestHandlerPlans(t *testing.T) {
 		},
 		"two services do not wait for each other": {
 			[]string{do(x, "update file://a", "restart service://s"), do(y, "update file://b", "restart service://t")},
-			"apply files /a, act services s restart", "apply files /a, act services s restart, apply files /b, act services t restart",
+			"apply files /a, act services s restart",
+			"apply files /a, act services s restart, apply files /b, act services t restart",
 		},
 		"a script that was run stays where it was": {
 			[]string{do(x, "execute file://run", "update file://a"), do(y, "execute file://run", "update file://b")},
@@ -70,7 +71,11 @@ func TestHandlerPlans(t *testing.T) {
 			}
 			w.Finish(h)
 			w.Do(func(tx *state.Tx) error {
-				return orchestrate.BulkSettings(tx, host, []model.Setting{{Key: "x", Value: rulestest.Value("2")}, {Key: "y", Value: rulestest.Value("2")}}, true, orchestrate.Trigger{Handlers: true})
+				return orchestrate.BulkSettings(tx, host,
+					[]model.Setting{
+						{Key: "x", Value: rulestest.Value("2")},
+						{Key: "y", Value: rulestest.Value("2")},
+					}, true, orchestrate.Trigger{Handlers: true})
 			})
 			if got := w.Steps(h); got != c.xy {
 				t.Errorf("both changed:\n got %s\nwant %s", got, c.xy)
@@ -82,18 +87,25 @@ func TestHandlerPlans(t *testing.T) {
 func TestInstallHandlersRunOnce(t *testing.T) {
 	t.Parallel()
 	w := rulestest.New(t)
-	w.App(rulestest.HandlersOf(`{"on":["_install","x"],"do":[{"action":"execute","resource":"file://run"}]},{"on":["_uninstall"],"do":[{"action":"execute","resource":"file://run"}]}`))
+	w.App(rulestest.HandlersOf(
+		`{"on":["_install","x"],"do":[{"action":"execute","resource":"file://run"}]},{"on":["_uninstall"],"do":[{"action":"execute","resource":"file://run"}]}`))
 	h := w.Host("h1")
 	count := func() int { return strings.Count(w.Steps(h), "act executables /run run") }
 	w.Do(func(tx *state.Tx) error {
-		_, err := orchestrate.InstallApplication(tx, w.Org, h, model.ApplicationContext{Application: "app", Settings: []model.Setting{{Key: "x", Value: rulestest.Value("1")}}})
+		_, err := orchestrate.InstallApplication(tx, w.Org, h, model.ApplicationContext{
+			Application: "app",
+			Settings:    []model.Setting{{Key: "x", Value: rulestest.Value("1")}},
+		})
 		return err
 	})
 	if count() != 1 {
 		t.Errorf("installed with a setting: %s", w.Steps(h))
 	}
 	w.Finish(h)
-	w.Do(func(tx *state.Tx) error { _, err := orchestrate.Rebuild(tx, w.Org, h); return err })
+	w.Do(func(tx *state.Tx) error {
+		_, err := orchestrate.Rebuild(tx, w.Org, h)
+		return err
+	})
 	if count() != 0 {
 		t.Errorf("a rebuild runs handlers: %s", w.Steps(h))
 	}
@@ -158,7 +170,8 @@ func TestMissingTemplateValueFailsTheChange(t *testing.T) {
 		t.Errorf("content %q", text)
 	}
 	// File a was written in the first attempt, so its restarts are added to those for file b.
-	if steps := w.Steps(h); !strings.Contains(steps, "act services s restart") || !strings.Contains(steps, "act services t restart") {
+	if steps := w.Steps(h); !strings.Contains(steps, "act services s restart") ||
+		!strings.Contains(steps, "act services t restart") {
 		t.Errorf("steps %s", steps)
 	}
 }
@@ -175,7 +188,8 @@ func TestRetryAfterInterruption(t *testing.T) {
 	} {
 		t.Run(name, func(t *testing.T) {
 			w := rulestest.New(t)
-			w.App(rulestest.HandlersOf(`{"name":"h","on":["x"],"do":[{"action":"update","resource":"file://b"},{"action":"execute","resource":"file://run"},{"action":"update","resource":"file://a"}]}`))
+			w.App(rulestest.HandlersOf(
+				`{"name":"h","on":["x"],"do":[{"action":"update","resource":"file://b"},{"action":"execute","resource":"file://run"},{"action":"update","resource":"file://a"}]}`))
 			h := w.Host("h1", "app")
 			w.Do(func(tx *state.Tx) error {
 				if err := state.Put(tx, &model.Agent{ID: "a1", OrgID: w.Org, EnvID: w.Env, HostID: h}); err != nil {
@@ -183,13 +197,19 @@ func TestRetryAfterInterruption(t *testing.T) {
 				}
 				return state.Put(tx, &model.AgentSync{AgentID: "a1", Epoch: tx.Epoch()})
 			})
-			w.Do(func(tx *state.Tx) error { _, err := orchestrate.RunHandler(tx, w.Org, h, "app", "h"); return err })
+			w.Do(func(tx *state.Tx) error {
+				_, err := orchestrate.RunHandler(tx, w.Org, h, "app", "h")
+				return err
+			})
 			num := w.Change(h).OrderNum
 			w.Order(h, "O1")
 			w.Reply("a1", "O1", agents.StepOutcome{Step: 0, OK: true})
 			w.Reply("a1", "O1", agents.StepOutcome{Step: 1, Interrupted: true})
 			w.Reply("a1", "O1", agents.StepOutcome{Step: 2, Skipped: true})
-			w.Do(func(tx *state.Tx) error { _, err := orchestrate.RetryChange(tx, w.Org, h, num, c.skip); return err })
+			w.Do(func(tx *state.Tx) error {
+				_, err := orchestrate.RetryChange(tx, w.Org, h, num, c.skip)
+				return err
+			})
 			if got := w.Steps(h); got != c.want {
 				t.Errorf("got %s, want %s", got, c.want)
 			}
@@ -206,12 +226,18 @@ func TestRetryDoesNotBringBackADeletedResource(t *testing.T) {
 	appID := w.App(rulestest.HandlersOf(""))
 	w.Content(appID, "a", "kept")
 	h := w.Host("h1", "app")
-	w.Do(func(tx *state.Tx) error { _, err := orchestrate.ApplyFile(tx, w.Org, h, "app", "a"); return err })
+	w.Do(func(tx *state.Tx) error {
+		_, err := orchestrate.ApplyFile(tx, w.Org, h, "app", "a")
+		return err
+	})
 	num := w.Change(h).OrderNum
 	w.Finish(h, 0)
 	w.Do(func(tx *state.Tx) error { return orchestrate.DeleteFile(tx, w.Org, appID, "a") })
 	w.Finish(h) // the one that removes it
-	w.Refused(model.Conflict, "nothing to retry", func(tx *state.Tx) error { _, err := orchestrate.RetryChange(tx, w.Org, h, num, false); return err })
+	w.Refused(model.Conflict, "nothing to retry", func(tx *state.Tx) error {
+		_, err := orchestrate.RetryChange(tx, w.Org, h, num, false)
+		return err
+	})
 }
 
 // If two applications declare the same resources, only the last uninstallation removes them.
@@ -233,7 +259,8 @@ func TestSharedResourcesSurviveInAnyOrder(t *testing.T) {
 			w.Finish(h)
 			return steps
 		}
-		if got := off(order[0]); got != "apply groups g, apply users u, apply packages p, apply directories /d, apply files /shared, apply services s restart[4]" {
+		if got := off(order[0]); got != "apply groups g, apply users u, apply packages p, apply directories /d, "+
+			"apply files /shared, apply services s restart[4]" {
 			t.Errorf("%s went and took along %s", order[0], got)
 		}
 		const all = "release services s stop, release files /shared, release packages p, release users u, release directories /d, " +

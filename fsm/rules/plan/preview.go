@@ -11,9 +11,17 @@ import (
 	"github.com/muster-hq/muster/internal/freemarker"
 )
 
-// Preview renders a template for a host, with the settings of an application on it, of its "platform" or "distribution", or else its own.
-// What see hides is masked. It stops when ctx ends. Errors: NotFound; Invalid, the template's error with line and column, without values.
-func Preview(ctx context.Context, r state.Reader, orgID, hostID, app, of, text string, o freemarker.Options, see See, boot Boot) ([]byte, error) {
+// Preview renders a template for a host, with the settings of an application on it, of its "platform" or
+// "distribution", or else its own. What see hides is masked. It stops when ctx ends. Errors: NotFound; Invalid, the
+// template's error with line and column, without values.
+func Preview(
+	ctx context.Context,
+	r state.Reader,
+	orgID, hostID, app, of, text string,
+	o freemarker.Options,
+	see See,
+	boot Boot,
+) ([]byte, error) {
 	host, err := lookup.ByID[model.HostRow](r, orgID, hostID)
 	if err != nil {
 		return nil, err
@@ -30,7 +38,8 @@ func Preview(ctx context.Context, r state.Reader, orgID, hostID, app, of, text s
 		owners := machineOwners(r, host)
 		i := slices.IndexFunc(owners, func(o model.Owner) bool { return string(o.Level) == of+"context" })
 		if i < 0 || app != "" {
-			return nil, model.Errorf(model.Invalid, "context %q: give platform or distribution, if the host has one, and no application", of)
+			return nil, model.Errorf(model.Invalid,
+				"context %q: give platform or distribution, if the host has one, and no application", of)
 		}
 		owner = owners[i]
 	}
@@ -42,7 +51,16 @@ func Preview(ctx context.Context, r state.Reader, orgID, hostID, app, of, text s
 	return []byte(out), err
 }
 
-func renderPreview(ctx context.Context, r state.Reader, host *model.HostRow, owner model.Owner, text string, o freemarker.Options, see See, boot Boot) (string, error) {
+func renderPreview(
+	ctx context.Context,
+	r state.Reader,
+	host *model.HostRow,
+	owner model.Owner,
+	text string,
+	o freemarker.Options,
+	see See,
+	boot Boot,
+) (string, error) {
 	t, err := freemarker.Parse("template", text, o)
 	if err != nil {
 		return "", err
@@ -58,10 +76,14 @@ func renderPreview(ctx context.Context, r state.Reader, host *model.HostRow, own
 	return out, err
 }
 
-// previewOwner returns the host's platform context or distribution context for a template that names their variables, and else the host.
+// previewOwner returns the host's platform context or distribution context for a template that names their variables,
+// and else the host.
 func previewOwner(r state.Reader, host *model.HostRow, uses freemarker.Uses) model.Owner {
 	names := func(all ...string) bool {
-		return slices.ContainsFunc(all, func(name string) bool { _, ok := uses.Names[name]; return ok })
+		return slices.ContainsFunc(all, func(name string) bool {
+			_, ok := uses.Names[name]
+			return ok
+		})
 	}
 	owners := machineOwners(r, host)
 	switch {

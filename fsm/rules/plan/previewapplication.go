@@ -16,10 +16,12 @@ import (
 // maxPreviewBytes is how many bytes of contents PreviewApplication renders.
 const maxPreviewBytes = 4 << 20
 
-// PreviewApplication returns an application as a host would get it, installed or not: expanded, with the values of its parameters, and
-// with rendered contents and attributes. draft, if not nil, replaces the stored document; its files without a content have the stored one.
-// Secrets, and what see hides, are masks. Errors: NotFound, Invalid, TooLarge.
-func PreviewApplication(r state.Reader, host *model.HostRow, name string, draft *model.Application, see See) (model.Application, error) {
+// PreviewApplication returns an application as a host would get it, installed or not: expanded, with the values of its
+// parameters, and with rendered contents and attributes. draft, if not nil, replaces the stored document; its files
+// without a content have the stored one. Secrets, and what see hides, are masks. Errors: NotFound, Invalid, TooLarge.
+func PreviewApplication(
+	r state.Reader, host *model.HostRow, name string, draft *model.Application, see See,
+) (model.Application, error) {
 	app, err := draftRow(r, host.OrgID, name, draft)
 	if err != nil {
 		return model.Application{}, err
@@ -37,7 +39,9 @@ func PreviewApplication(r state.Reader, host *model.HostRow, name string, draft 
 			return model.Application{}, err
 		}
 	}
-	re, vars := resolveChain(r, host.OrgID, chain, func(o model.Owner, secret bool) bool { return !secret && see(o, false) })
+	re, vars := resolveChain(r, host.OrgID, chain, func(o model.Owner, secret bool) bool {
+		return !secret && see(o, false)
+	})
 	re.load(host, vars)
 	doc := expanded.Document
 	doc.Files = slices.Clone(doc.Files)
@@ -60,7 +64,8 @@ func PreviewApplication(r state.Reader, host *model.HostRow, name string, draft 
 		}
 		size += len(*cmp.Or(f.Content, new(string)))
 		if size > maxPreviewBytes {
-			return doc, model.Errorf(model.TooLarge, "the files have more than %d bytes: render them one by one with muster host render", maxPreviewBytes)
+			return doc, model.Errorf(model.TooLarge,
+				"the files have more than %d bytes: render them one by one with muster host render", maxPreviewBytes)
 		}
 	}
 	for i := range doc.Entries {
@@ -98,8 +103,8 @@ func draftRow(r state.Reader, orgID, name string, draft *model.Application) (*mo
 	return app, CheckApplication(r, app)
 }
 
-// withEmptyDefaults returns the parameters of a draft with "" for the masks that stand for it, since conditions can see that a secret is
-// empty. Other masks stay, so a draft reveals no secret.
+// withEmptyDefaults returns the parameters of a draft with "" for the masks that stand for it, since conditions can see
+// that a secret is empty. Other masks stay, so a draft reveals no secret.
 func withEmptyDefaults(parameters []model.Parameter, stored *model.Application) []model.Parameter {
 	parameters = slices.Clone(parameters)
 	for i, p := range parameters {

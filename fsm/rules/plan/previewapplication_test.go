@@ -28,7 +28,8 @@ func TestPreviewMasksThePasswordOfAUser(t *testing.T) {
 	h, _ := state.Get[model.HostRow](w.DB.Local(), w.HostID)
 	doc, err := plan.PreviewApplication(w.DB.Local(), h, "x", nil, plan.SeeAll)
 	w.Must(err)
-	if text := string(model.ToJSON(doc)); strings.Contains(text, "hush") || doc.Users[0].Password != model.MaskText || doc.Users[1].Password != "" {
+	if text := string(model.ToJSON(doc)); strings.Contains(text, "hush") ||
+		doc.Users[0].Password != model.MaskText || doc.Users[1].Password != "" {
 		t.Errorf("the preview is %s", text)
 	}
 	ctx, _ := state.Find[model.ContextRow](w.DB.Local(), model.ContextsOf(w.HostID))

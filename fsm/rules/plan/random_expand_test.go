@@ -36,8 +36,14 @@ func TestRandomMistakesAndReportsReleaseNothing(t *testing.T) {
 	n, _ := strconv.Atoi(os.Getenv("MUSTER_EXPANSIONS"))
 	for seed := range max(n, 6) {
 		t.Run(fmt.Sprint(seed), func(t *testing.T) {
-			x := &expanding{adapting: newAdapting(t), Rand: rand.New(rand.NewPCG(uint64(seed), 28)), ids: map[string]string{},
-				machine: map[string]bool{}, declared: map[string]map[string]bool{}, seen: map[string]bool{}}
+			x := &expanding{
+				adapting: newAdapting(t),
+				Rand:     rand.New(rand.NewPCG(uint64(seed), 28)),
+				ids:      map[string]string{},
+				machine:  map[string]bool{},
+				declared: map[string]map[string]bool{},
+				seen:     map[string]bool{},
+			}
 			defer func() {
 				if t.Failed() {
 					t.Log("\n" + strings.Join(x.log, "\n"))
@@ -74,7 +80,8 @@ func (x *expanding) note(format string, args ...any) {
 // document draws an application. Both applications may declare the same resources.
 func (x *expanding) document(name string) string {
 	when := func() string {
-		return x.pick(`true`, `true`, `"${on}"`, `"${_facts.cpus > 2}"`, `"${_facts.osVersion == '12'}"`, `"${(rack!'') != 'b'}"`, `"${list?size > 0}"`)
+		return x.pick(`true`, `true`, `"${on}"`, `"${_facts.cpus > 2}"`, `"${_facts.osVersion == '12'}"`,
+			`"${(rack!'') != 'b'}"`, `"${list?size > 0}"`)
 	}
 	each := func() string {
 		return x.pick(`"${list}"`, `"${list}"`, `"${1.._facts.cpus}"`, `["${rack!'a'}"]`, `"${computed}"`)
@@ -84,7 +91,8 @@ func (x *expanding) document(name string) string {
 		"files": [{"name": "f", "each": %s, "when": %s, "path": "/%s/${item}", "content": "${_facts.cpus}"}],
 		"resources": [{"collection": "cron", "name": "c", "each": %s, "attributes": {"schedule": "@daily", "command": "true"}}],
 		"handlers": [{"on": ["file://f", "_uninstall"], "do": [{"action": "reload", "resource": "service://s"}]}]}`,
-		name, x.pick(`["${_facts.osVersion}"]`, `"${list}"`, `[]`), x.pick("1", "1", "1", "_facts.osVersion?switch('12', 15, '13', 17)", "_facts.vendor"),
+		name, x.pick(`["${_facts.osVersion}"]`, `"${list}"`, `[]`),
+		x.pick("1", "1", "1", "_facts.osVersion?switch('12', 15, '13', 17)", "_facts.vendor"),
 		when(), when(), each(), when(), x.pick(name, "both"), each())
 	x.note("%s", strings.Join(strings.Fields(doc), " "))
 	return doc
@@ -116,7 +124,8 @@ func (x *expanding) reportSomething() {
 		x.note("property %q", rack)
 		x.maybeDeferred(setRack(x.HostID, rack))
 	default:
-		facts := x.pick(debian12, `{}`, `{"cpus": 1}`, `{"cpus": 4}`, `{"cpus": "many"}`, `{"osVersion": "13"}`, `{"osVersion": "14"}`, `{"vendor": "v"}`, `{"vendor": "a b"}`)
+		facts := x.pick(debian12, `{}`, `{"cpus": 1}`, `{"cpus": 4}`, `{"cpus": "many"}`, `{"osVersion": "13"}`,
+			`{"osVersion": "14"}`, `{"vendor": "v"}`, `{"vendor": "a b"}`)
 		x.note("facts %s", facts)
 		x.report(facts)
 	}
@@ -126,13 +135,15 @@ func (x *expanding) writeSomething() {
 	name := x.pick("a", "b")
 	t := orchestrate.Trigger{Handlers: true}
 	_, installed := x.declared[name]
-	what := x.pick("setting", "setting", "setting", "setting", "edit", "edit", "rebuild", "retry", "dismiss", "accept", "install")
+	what := x.pick("setting", "setting", "setting", "setting", "edit", "edit",
+		"rebuild", "retry", "dismiss", "accept", "install")
 	x.note("%s %s", what, name)
 	switch {
 	case what == "setting":
 		settings := []model.Setting{
 			rulestest.PlainSetting("list", x.pick(`[]`, `["a"]`, `["a", "b"]`, `["b", "c"]`, `["a", "a"]`, `5`)),
-			rulestest.PlainSetting("on", x.pick(`true`, `false`, `true`, `"yes"`)), rulestest.PlainSetting("rack", `"b"`), {Key: "rack", Property: "rack"},
+			rulestest.PlainSetting("on", x.pick(`true`, `false`, `true`, `"yes"`)),
+			rulestest.PlainSetting("rack", `"b"`), {Key: "rack", Property: "rack"},
 		}[x.IntN(4):][:1]
 		t.Handlers = x.IntN(6) > 0
 		x.note("%s %+v", model.ToJSON(settings), t)
@@ -161,7 +172,8 @@ func (x *expanding) writeSomething() {
 	}
 }
 
-// check looks at the new changes. Nothing is released after a report, nor what an application declared before its expansion failed.
+// check looks at the new changes. Nothing is released after a report, nor what an application declared before its
+// expansion failed.
 func (x *expanding) check(byMachine bool) {
 	x.T.Helper()
 	view := x.DB.Local()
@@ -193,7 +205,8 @@ func (x *expanding) check(byMachine bool) {
 		x.note("  -> %s", rulestest.TaskLine(x.T, c.Tasks))
 		for _, t := range c.Tasks {
 			resource := t.Collection + " " + t.Resource
-			if t.Verb == plan.VerbRelease && (byMachine || (failed[t.Origin.Application] && c.Retries == "") || declared["a"][resource] || declared["b"][resource]) {
+			if t.Verb == plan.VerbRelease && (byMachine || (failed[t.Origin.Application] && c.Retries == "") ||
+				declared["a"][resource] || declared["b"][resource]) {
 				x.T.Fatalf("%s is released", resource)
 			}
 		}
@@ -236,7 +249,8 @@ func (x *expanding) run(c *model.Change, failAt int) []agents.StepOutcome {
 	return outcomes
 }
 
-// expectUninstalling uninstalls all applications. That must succeed, and a reapply must then leave nothing on the machine.
+// expectUninstalling uninstalls all applications. That must succeed, and a reapply must then leave nothing on the
+// machine.
 func (x *expanding) expectUninstalling() {
 	x.carryOut(true)
 	for _, name := range slices.Sorted(maps.Keys(x.declared)) {

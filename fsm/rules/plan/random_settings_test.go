@@ -31,8 +31,8 @@ type place struct {
 	host  string
 }
 
-// TestRandomSettings makes random changes. After each it compares all effective values with the ledger, and checks that exactly
-// the handlers of changed values ran.
+// TestRandomSettings makes random changes. After each it compares all effective values with the ledger, and checks that
+// exactly the handlers of changed values ran.
 func TestRandomSettings(t *testing.T) {
 	t.Parallel()
 	for seed := range uint64(6) {
@@ -48,7 +48,12 @@ func TestRandomSettings(t *testing.T) {
 }
 
 func newLedger(t *testing.T, rnd *rand.Rand) *ledger {
-	l := &ledger{World: rulestest.New(t), rnd: rnd, props: map[string]map[string]string{}, set: map[string]map[string]model.Setting{}}
+	l := &ledger{
+		World: rulestest.New(t),
+		rnd:   rnd,
+		props: map[string]map[string]string{},
+		set:   map[string]map[string]model.Setting{},
+	}
 	l.App(rulestest.WebApp)
 	h1 := l.Host("h1", "web")
 	h2 := l.Host("h2", "web")
@@ -169,7 +174,11 @@ func (l *ledger) change() string {
 	case 5:
 		s = model.Setting{Key: key, Property: []string{"hostname", "rack", "none"}[l.rnd.IntN(3)]}
 	case 6:
-		s = model.Setting{Key: key, Value: rulestest.Value(fmt.Sprint(l.rnd.IntN(4))), Schema: rulestest.Value(`{"final":true}`)}
+		s = model.Setting{
+			Key:    key,
+			Value:  rulestest.Value(fmt.Sprint(l.rnd.IntN(4))),
+			Schema: rulestest.Value(`{"final":true}`),
+		}
 	default:
 		s = model.Setting{Key: key, Value: rulestest.Value(fmt.Sprint(l.rnd.IntN(4)))}
 	}
@@ -208,7 +217,8 @@ func (l *ledger) compare(what string, before, after map[string]string) {
 		id := fmt.Sprint(at, "port")
 		changed := before[id] != after[id]
 		if ran := len(l.Open(p.host)); (changed && ran != 1) || (!changed && ran != 0) {
-			l.T.Fatalf("after %s: port at %s went from %q to %q, and %d changes are queued", what, p.path, before[id], after[id], ran)
+			l.T.Fatalf("after %s: port at %s went from %q to %q, and %d changes are queued",
+				what, p.path, before[id], after[id], ran)
 		}
 		l.Finish(p.host)
 	}

@@ -10,7 +10,8 @@ import (
 
 // Reaction is an action of a handler that follows resources.
 type Reaction struct {
-	// Handles names the notification that makes the action due. It is the same in all changes, so that a later one can make up for it.
+	// Handles names the notification that makes the action due. It is the same in all changes, so that a later one can
+	// make up for it.
 	Handles string
 	// Collection, Resource and Action say what the agent does after a correction, which never starts a service.
 	Collection, Resource, Action string
@@ -57,7 +58,8 @@ func ReactionsOf(doc *model.Application) Reactions {
 		}
 	}
 	all := out.All[:0]
-	for n, x := range out.All { // a repeated action takes its last position, so that it follows all that precedes it in a handler
+	// A repeated action takes its last position, so that it follows all that precedes it in a handler.
+	for n, x := range out.All {
 		if at[x.Handles] == n {
 			all = append(all, x)
 		}
@@ -110,8 +112,8 @@ func (x Reactions) Notified(ref model.ResourceRef) []string {
 	return keys
 }
 
-// Restarts reports whether the services of the application restart when a resource changes. A handler that names the resource decides
-// instead, unless an entry states restart.
+// Restarts reports whether the services of the application restart when a resource changes. A handler that names the
+// resource decides instead, unless an entry states restart.
 func (x Reactions) Restarts(r model.Resource) bool {
 	if e, ok := r.(*model.Entry); len(x.notifies) == 0 || (ok && e.Restart != nil) {
 		return RestartsServices(r)
@@ -146,7 +148,8 @@ func (p *planner) reactions() reacting {
 func (p *planner) notify(t *model.Task, ref model.ResourceRef) {
 	own := p.reactions()
 	keys := own.Notified(ref)
-	if t.Verb == VerbRelease && ref.Type == model.TypePackages { // its address has its name, which an edit has removed from the handler
+	// Its address has its name, which an edit has removed from the handler.
+	if t.Verb == VerbRelease && ref.Type == model.TypePackages {
 		keys = append(keys, slices.DeleteFunc(p.former.Notified(ref), func(key string) bool {
 			return !slices.ContainsFunc(own.All, func(x Reaction) bool { return x.Handles == key })
 		})...)
@@ -164,8 +167,8 @@ func (p *planner) reapply(r model.Resource) {
 	}
 }
 
-// addReactions ends a draft with the actions that its tasks may make due, or that a failed change has left due. The agent runs only those
-// that are.
+// addReactions ends a draft with the actions that its tasks may make due, or that a failed change has left due. The
+// agent runs only those that are.
 func (p *planner) addReactions() {
 	p.reactions()
 	ctx := p.ctx
@@ -180,8 +183,8 @@ func (p *planner) addReactions() {
 	p.app = app
 }
 
-// addRestarts makes the running services of the current application follow its reapplied files, as they do after a correction. A service
-// that is reapplied itself has a task that does this.
+// addRestarts makes the running services of the current application follow its reapplied files, as they do after a
+// correction. A service that is reapplied itself has a task that does this.
 func (p *planner) addRestarts() {
 	own := p.reactions()
 	if len(own.reapplied) == 0 {

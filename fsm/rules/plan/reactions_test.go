@@ -56,7 +56,8 @@ func TestReappliedFileRestartsServicesUnlessAHandlerNamesIt(t *testing.T) {
 	for _, c := range []struct{ resources, want string }{
 		{"files/main", "apply files /main, act services nginx try-restart if notified"},
 		{"files/site[a]", "apply files /a, act services nginx reload if notified"},
-		{"files/main services/nginx", "apply files /main, apply services nginx restart[0], act services nginx reload if notified"},
+		{"files/main services/nginx",
+			"apply files /main, apply services nginx restart[0], act services nginx reload if notified"},
 	} {
 		var origins []model.Origin
 		for id := range strings.FieldsSeq(c.resources) {
@@ -81,7 +82,8 @@ func TestHandlerOfSettingAndResourceRunsOnceAndAlways(t *testing.T) {
 	w.expectAfter("workers", `2`, "apply files /main, act services nginx reload")
 	always := w.Open(w.HostID)[0].Tasks
 	w.expectAfter("sites", `["a", "b"]`, "apply files /b, act services nginx reload if notified")
-	if got := rulestest.TaskLine(t, plan.MergeTasks(always, w.Open(w.HostID)[0].Tasks)); got != "apply files /main, apply files /b, act services nginx reload" {
+	if got := rulestest.TaskLine(t, plan.MergeTasks(always, w.Open(w.HostID)[0].Tasks)); got !=
+		"apply files /main, apply files /b, act services nginx reload" {
 		t.Errorf("merged: %s", got)
 	}
 }
@@ -95,7 +97,8 @@ func TestPlacedAndAbsentResourcesKeepTheirOrderWhenMerged(t *testing.T) {
 		"files": [{"name": "l", "path": "/late", "keepContent": true, "place": "after-services"}, {"name": "f", "path": "/o/i/f", "ensure": "absent"},
 			{"name": "e", "path": "/e/f", "content": "", "place": "before-packages"}],
 		"resources": [{"collection": "links", "name": "l", "place": "before-packages", "attributes": {"path": "/l", "target": "e"}}]}`)
-	const want = "groups new, users old, groups old, directories /e, files /e/f, links /l, packages p, files /o/i/f, directories /o/i, directories /o, " +
+	const want = "groups new, users old, groups old, directories /e, files /e/f, links /l, packages p, files /o/i/f, " +
+		"directories /o/i, directories /o, " +
 		"services s restart[4 5 7], files /late"
 	tasks := w.Open(w.HostID)[0].Tasks
 	for _, list := range [][]model.Task{tasks, plan.MergeTasks(tasks)} {

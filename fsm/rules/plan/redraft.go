@@ -13,12 +13,14 @@ import (
 	"github.com/muster-hq/muster/fsm/state"
 )
 
-// collectionApplications is the collection of the task that reports a failed expansion. The agent only returns its error.
+// collectionApplications is the collection of the task that reports a failed expansion. The agent only returns its
+// error.
 const collectionApplications = "applications"
 
 // failureTask returns the task that reports why the current application cannot be planned.
 func (p *planner) failureTask(err error) model.Task {
-	t := p.task(model.ResourceRef{Type: collectionApplications, Key: p.app.Name, Name: p.app.Name}, VerbApply, "Expand application "+p.app.Name)
+	t := p.task(model.ResourceRef{Type: collectionApplications, Key: p.app.Name, Name: p.app.Name},
+		VerbApply, "Expand application "+p.app.Name)
 	t.Fail = err.Error()
 	return t
 }
@@ -63,7 +65,9 @@ func (e edit) draft() Draft {
 	e.markForced(&before, &is, keys)
 	is.Description = e.description
 	p.difference(&e.was.app.Document, o, before, is)
-	handled := slices.DeleteFunc(slices.Clone(keys), func(key string) bool { return !hasHandler(p.app, key) || !e.changes(key) })
+	handled := slices.DeleteFunc(slices.Clone(keys), func(key string) bool {
+		return !hasHandler(p.app, key) || !e.changes(key)
+	})
 	if e.was.failed != nil && !p.reachedMachine() {
 		handled = []string{"_install"}
 	}
@@ -72,7 +76,8 @@ func (e edit) draft() Draft {
 	return p.draft
 }
 
-// changes reports whether the value of a key that may differ does. One that is computed from a secret counts as changed.
+// changes reports whether the value of a key that may differ does. One that is computed from a secret counts as
+// changed.
 func (e edit) changes(key string) bool {
 	if slices.Contains(e.keys, key) || e.was.failed != nil {
 		return true
@@ -82,8 +87,8 @@ func (e edit) changes(key string) bool {
 	return !bytes.Equal(old.defaults[key], is.defaults[key]) || (!e.byMachine && len(SecretOwners(is.derived[key])) > 0)
 }
 
-// unchangedFiles returns the files that have the same description and template as before, and read none of the keys. They are not rendered,
-// so that the upload of one file does not render thousands.
+// unchangedFiles returns the files that have the same description and template as before, and read none of the keys.
+// They are not rendered, so that the upload of one file does not render thousands.
 func (e edit) unchangedFiles(keys []string, o *owed) map[model.ResourceRef]bool {
 	previous := e.was.app
 	is := e.is.app
@@ -102,8 +107,9 @@ func (e edit) unchangedFiles(keys []string, o *owed) map[model.ResourceRef]bool 
 	return same
 }
 
-// markForced makes the earlier tasks of resources differ that must be applied whatever they render as. These include the ones that read
-// secrets and a changed key or list: whether they differ would tell the writer something about the secrets.
+// markForced makes the earlier tasks of resources differ that must be applied whatever they render as. These include
+// the ones that read secrets and a changed key or list: whether they differ would tell the writer something about the
+// secrets.
 func (e edit) markForced(before, is *Draft, keys []string) {
 	if e.byMachine || (!e.force && len(before.Secrets)+len(is.Secrets) == 0) {
 		return
@@ -119,7 +125,8 @@ func (e edit) markForced(before, is *Draft, keys []string) {
 	forced := map[resourceKey]bool{}
 	for _, res := range e.is.app.Document.Resources() {
 		if key := (resourceKey{res.Ref().Type, res.Ref().Key}); e.force || secret[key] {
-			forced[key] = each[res.Ref()] != model.BindingOf(res).Each || (len(keys) > 0 && slices.ContainsFunc(keys, e.is.uses(res).Reads))
+			forced[key] = each[res.Ref()] != model.BindingOf(res).Each ||
+				(len(keys) > 0 && slices.ContainsFunc(keys, e.is.uses(res).Reads))
 		}
 	}
 	for i := range before.Tasks {
@@ -183,8 +190,9 @@ func heldFacts(r state.Reader, ctx *model.ContextRow) string {
 	return ""
 }
 
-// FactsDraft plans what changed facts mean for a context, together with the properties whose earlier values it has kept. If they would release
-// a resource, or make the expansion fail, it returns the reason instead: a machine must not uninstall anything by what it reports.
+// FactsDraft plans what changed facts mean for a context, together with the properties whose earlier values it has
+// kept. If they would release a resource, or make the expansion fail, it returns the reason instead: a machine must not
+// uninstall anything by what it reports.
 func FactsDraft(before, after state.Reader, ctx *model.ContextRow, changed []string) (d Draft, held string) {
 	old := newPlanner(before, ctx)
 	is := newPlanner(after, ctx)
@@ -213,13 +221,14 @@ func machineDraft(was, is *planner, what string, changed, keys []string) (d Draf
 	description := fmt.Sprintf("Update resources of application %s: %s changed (%s)", is.app.Name, what, names)
 	d = edit{was: was, is: is, description: description, keys: keys, byMachine: true}.draft()
 	if released := cmp.Or(d.FirstRelease(), firstDropped(was, is)); released != "" {
-		return Draft{}, fmt.Sprintf("it keeps the earlier %s (%s), since the new ones would remove %s: keep it with a setting, or accept that with muster host application configure --force", what, names, released)
+		return Draft{}, fmt.Sprintf("it keeps the earlier %s (%s), since the new ones would remove %s: "+
+			"keep it with a setting, or accept that with muster host application configure --force", what, names, released)
 	}
 	return d, ""
 }
 
-// firstDropped names a resource that an application no longer declares, or returns "". No task releases one that another application
-// shares, but it would go with that.
+// firstDropped names a resource that an application no longer declares, or returns "". No task releases one that
+// another application shares, but it would go with that.
 func firstDropped(was, is *planner) string {
 	declared := declaredKeys(&is.app.Document)
 	for _, res := range was.app.Document.Resources() {
@@ -237,7 +246,13 @@ func Reapply(before, after state.Reader, ctx *model.ContextRow) Draft {
 	if old == nil || is == nil {
 		return Draft{}
 	}
-	return edit{was: old, is: is, description: "Apply application " + is.app.Name, keys: append(releasedKeys(old, is), FactsVariable), all: true}.draft()
+	return edit{
+		was:         old,
+		is:          is,
+		description: "Apply application " + is.app.Name,
+		keys:        append(releasedKeys(old, is), FactsVariable),
+		all:         true,
+	}.draft()
 }
 
 // FirstRelease names a resource that the draft releases, a package if there is one, or returns "".
@@ -250,7 +265,8 @@ func (d *Draft) FirstRelease() (name string) {
 	return name
 }
 
-// keptByFailed returns the resources that a machine has or will get from those applications of its host, but one, that cannot be expanded now.
+// keptByFailed returns the resources that a machine has or will get from those applications of its host, but one, that
+// cannot be expanded now.
 func keptByFailed(r state.Reader, hostID, exceptContext string) map[resourceKey]bool {
 	failed := map[string]bool{}
 	for _, ctx := range ContextsByPosition(r, hostID) {
@@ -268,7 +284,10 @@ func keptByFailed(r state.Reader, hostID, exceptContext string) map[resourceKey]
 	if a, ok := state.Get[model.AppliedRow](r, hostID); ok {
 		tasks = lookup.WithTasks(r, &model.Change{OrgID: a.OrgID, Catalogs: a.Catalogs}).Tasks
 	}
-	open := slices.SortedFunc(slices.Values(state.List[model.Change](r, model.OpenChangesOf(hostID))), func(a, b *model.Change) int { return a.OrderNum - b.OrderNum })
+	open := slices.SortedFunc(slices.Values(state.List[model.Change](r, model.OpenChangesOf(hostID))),
+		func(a, b *model.Change) int {
+			return a.OrderNum - b.OrderNum
+		})
 	for _, c := range open {
 		tasks = slices.Concat(tasks, lookup.WithTasks(r, c).Tasks)
 	}

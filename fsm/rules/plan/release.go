@@ -10,8 +10,9 @@ import (
 	"github.com/muster-hq/muster/internal/collection"
 )
 
-// Uninstall plans to remove an application from a host: _uninstall handlers first, unless handlers is false. The agent then puts back what
-// it found; with purge it also removes what was there before. What another application declares is applied as that one describes it.
+// Uninstall plans to remove an application from a host: _uninstall handlers first, unless handlers is false. The agent
+// then puts back what it found; with purge it also removes what was there before. What another application declares is
+// applied as that one describes it.
 func Uninstall(r state.Reader, ctx *model.ContextRow, handlers, purge bool) Draft {
 	p := newPlanner(r, ctx)
 	if p == nil {
@@ -51,8 +52,8 @@ type declaration struct {
 	model.Resource
 }
 
-// declarations returns the resources of a host's applications but one, in the order in which they are applied, and their positions there.
-// Of several applications with one resource the first counts, as in Rebuild.
+// declarations returns the resources of a host's applications but one, in the order in which they are applied, and
+// their positions there. Of several applications with one resource the first counts, as in Rebuild.
 func declarations(r state.Reader, hostID, exceptContext string) (all []declaration, at map[resourceKey]int) {
 	at = map[resourceKey]int{}
 	for _, ctx := range ContextsByPosition(r, hostID) {
@@ -83,7 +84,8 @@ const (
 	purged
 )
 
-// removal plans what happens to resources that an application no longer declares. It has two halves; the tasks of an edit go between them.
+// removal plans what happens to resources that an application no longer declares. It has two halves; the tasks of an
+// edit go between them.
 type removal struct {
 	p       *planner
 	reasons map[model.ResourceRef]reason
@@ -96,9 +98,16 @@ type removal struct {
 	reacted bool // the draft has the actions that follow the releases, or gets them at its end
 }
 
-// beginRemoval stops services, and releases what their restarts depend on. resources are in the order of Application.Resources.
+// beginRemoval stops services, and releases what their restarts depend on. resources are in the order of
+// Application.Resources.
 func (p *planner) beginRemoval(resources []model.Resource, why reason) *removal {
-	m := &removal{p: p, reasons: map[model.ResourceRef]reason{}, shared: map[int]bool{}, written: map[string][]int{}, risky: map[model.ResourceRef]*model.Risky{}}
+	m := &removal{
+		p:       p,
+		reasons: map[model.ResourceRef]reason{},
+		shared:  map[int]bool{},
+		written: map[string][]int{},
+		risky:   map[model.ResourceRef]*model.Risky{},
+	}
 	if len(resources) == 0 {
 		return m
 	}
@@ -148,7 +157,8 @@ func (p *planner) beginRemoval(resources []model.Resource, why reason) *removal 
 	nested := []string{model.TypeDirectories, collectionMounts}
 	slices.SortStableFunc(own, func(a, b model.ResourceRef) int {
 		if slices.Contains(nested, a.Type) && slices.Contains(nested, b.Type) {
-			return cmp.Or(cmp.Compare(b.Key, a.Key), cmp.Compare(b.Type, a.Type)) // each before its parent, a mount before its directory
+			// Each before its parent, a mount before its directory.
+			return cmp.Or(cmp.Compare(b.Key, a.Key), cmp.Compare(b.Type, a.Type))
 		}
 		return slices.Index(last, a.Type) - slices.Index(last, b.Type)
 	})
@@ -169,7 +179,8 @@ func (p *planner) beginRemoval(resources []model.Resource, why reason) *removal 
 	return m
 }
 
-// react adds the commands that follow the resources which an uninstallation has released so far, while they have their packages.
+// react adds the commands that follow the resources which an uninstallation has released so far, while they have their
+// packages.
 func (m *removal) react() {
 	if m.reacted {
 		return
@@ -178,8 +189,8 @@ func (m *removal) react() {
 	m.p.addReactionsOf(func(x Reaction) bool { return x.Collection == collection.Commands })
 }
 
-// releasedLast returns the collections that are released after all others, in their order. Accounts go when nothing refers to them any
-// more. A directory may contain their homes and files of packages, and all these may be on a mount.
+// releasedLast returns the collections that are released after all others, in their order. Accounts go when nothing
+// refers to them any more. A directory may contain their homes and files of packages, and all these may be on a mount.
 func releasedLast() []string {
 	return []string{model.TypeUsers, model.TypeDirectories, collectionMounts, model.TypeGroups, model.TypeServices}
 }

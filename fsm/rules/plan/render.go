@@ -75,7 +75,9 @@ func resolveChain(r state.Reader, orgID string, chain Chain, see See) (*Renderer
 }
 
 // rendererFor returns the Renderer for any owner on a host. Error: Invalid (a setting of the distribution).
-func rendererFor(ctx context.Context, r state.Reader, host *model.HostRow, owner model.Owner, see See, boot Boot) (*Renderer, error) {
+func rendererFor(
+	ctx context.Context, r state.Reader, host *model.HostRow, owner model.Owner, see See, boot Boot,
+) (*Renderer, error) {
 	if owner.Level == model.LevelPlatformContext || owner.Level == model.LevelDistributionContext {
 		return newMachineRenderer(ctx, r, host, owner, see, boot)
 	}
@@ -141,8 +143,12 @@ func dataOf(r state.Reader, host *model.HostRow, vars map[string]json.RawMessage
 	for _, key := range slices.Sorted(maps.Keys(vars)) {
 		size += freemarker.JSONMemory(vars[key])
 		if size > freemarker.MaxDataMemory {
-			return nil, &freemarker.Error{Template: "data", Phase: freemarker.DataPhase, Kind: freemarker.Limit,
-				Message: fmt.Sprintf("the settings take more than %d bytes together", freemarker.MaxDataMemory)}
+			return nil, &freemarker.Error{
+				Template: "data",
+				Phase:    freemarker.DataPhase,
+				Kind:     freemarker.Limit,
+				Message:  fmt.Sprintf("the settings take more than %d bytes together", freemarker.MaxDataMemory),
+			}
 		}
 		var v *freemarker.Value
 		var err error
@@ -159,8 +165,8 @@ func dataOf(r state.Reader, host *model.HostRow, vars map[string]json.RawMessage
 	return data.Value(), nil
 }
 
-// file renders a file, and returns the sources of the settings that it read. A binary content is returned unchanged. Errors contain no
-// values, but may depend on some.
+// file renders a file, and returns the sources of the settings that it read. A binary content is returned unchanged.
+// Errors contain no values, but may depend on some.
 func (re *Renderer) file(k model.TemplatedRow, f *model.File) ([]byte, []model.Source, error) {
 	if f.Verbatim() {
 		return storedContent(re.r, k, f.Name), nil, nil
@@ -191,13 +197,14 @@ func (re *Renderer) text(name string, template []byte) ([]byte, []model.Source, 
 // parsedFile returns the content of a file with its template.
 func parsedFile(r state.Reader, k model.TemplatedRow, f *model.File) parsed {
 	start, end := f.Marks()
-	return state.Cached(r, parsedKey{k.Base().OrgID, k.State().Files[f.Name].Content, model.InstanceOf(f.Name), start, end}, func() (p parsed) {
-		p.content = storedContent(r, k, f.Name)
-		if isText(p.content) {
-			p.template, p.err = parseTemplate(f, p.content)
-		}
-		return p
-	})
+	return state.Cached(r,
+		parsedKey{k.Base().OrgID, k.State().Files[f.Name].Content, model.InstanceOf(f.Name), start, end}, func() (p parsed) {
+			p.content = storedContent(r, k, f.Name)
+			if isText(p.content) {
+				p.template, p.err = parseTemplate(f, p.content)
+			}
+			return p
+		})
 }
 
 // parsed is a file's content with its template, if it is text. It is cached, since many hosts have the same file.
@@ -218,8 +225,8 @@ func parseTemplate(f *model.File, content []byte) (*freemarker.Template, error) 
 	return freemarker.Parse(f.Name, string(content), freemarker.Options{Start: start, End: end})
 }
 
-// CheckTemplate returns Invalid, with line and column, for a content of an organization that is no valid template, or that would not be
-// rendered because of its encoding.
+// CheckTemplate returns Invalid, with line and column, for a content of an organization that is no valid template, or
+// that would not be rendered because of its encoding.
 func CheckTemplate(r state.Reader, orgID string, f *model.File, content []byte) error {
 	if f.Verbatim() {
 		return nil
@@ -234,14 +241,17 @@ func CheckTemplate(r state.Reader, orgID string, f *model.File, content []byte) 
 	return nil
 }
 
-// checkEncoding returns Invalid for a text with template syntax that is not UTF-8. A content with a zero byte is binary, except for UTF-16.
+// checkEncoding returns Invalid for a text with template syntax that is not UTF-8. A content with a zero byte is
+// binary, except for UTF-16.
 func checkEncoding(f *model.File, content []byte) error {
 	text := content
 	if bytes.HasPrefix(content, []byte("\xff\xfe")) || bytes.HasPrefix(content, []byte("\xfe\xff")) {
 		text = bytes.ReplaceAll(content, []byte{0}, nil)
 	}
 	start, _ := f.Marks()
-	isTemplate := slices.ContainsFunc([]string{start, "<#", "<@"}, func(mark string) bool { return bytes.Contains(text, []byte(mark)) })
+	isTemplate := slices.ContainsFunc([]string{start, "<#", "<@"}, func(mark string) bool {
+		return bytes.Contains(text, []byte(mark))
+	})
 	if slices.Contains(text, 0) || !isTemplate {
 		return nil
 	}
@@ -255,7 +265,8 @@ func checkEncoding(f *model.File, content []byte) error {
 	}
 	line := bytes.Count(content[:at], []byte("\n")) + 1
 	column := utf8.RuneCount(content[bytes.LastIndexByte(content[:at], '\n')+1:at]) + 1
-	return model.Errorf(model.Invalid, "file %q: line %d, column %d (byte %d): 0x%02X is not UTF-8, so the template cannot be rendered: convert the file, such as with iconv -f ISO-8859-1 -t UTF-8",
+	return model.Errorf(model.Invalid, "file %q: line %d, column %d (byte %d): 0x%02X is not UTF-8, "+
+		"so the template cannot be rendered: convert the file, such as with iconv -f ISO-8859-1 -t UTF-8",
 		f.Name, line, column, at+1, content[at])
 }
 
@@ -269,8 +280,8 @@ func storedContent(r state.Reader, k model.TemplatedRow, name string) []byte {
 	return content
 }
 
-// RenderHostFile renders a file of an application for a host, with masks for what see hides. Errors: NotFound, Invalid (the template's
-// error, with line and column).
+// RenderHostFile renders a file of an application for a host, with masks for what see hides. Errors: NotFound, Invalid
+// (the template's error, with line and column).
 func RenderHostFile(r state.Reader, orgID, hostID, appName, file string, see See) ([]byte, error) {
 	ctx, app, err := lookup.ContextByName(r, orgID, hostID, appName)
 	if err != nil {
@@ -303,9 +314,11 @@ func RenderDistributionFile(r state.Reader, orgID, hostID, file string, see See,
 	return content, err
 }
 
-// RenderFor renders a file of an application, platform or distribution with the settings of a context. It also returns the sources of the
-// settings that it read, up to an error.
-func RenderFor(r state.Reader, k model.TemplatedRow, owner model.Owner, hostID, file string, see See, boot Boot) ([]byte, []model.Source, error) {
+// RenderFor renders a file of an application, platform or distribution with the settings of a context. It also returns
+// the sources of the settings that it read, up to an error.
+func RenderFor(
+	r state.Reader, k model.TemplatedRow, owner model.Owner, hostID, file string, see See, boot Boot,
+) ([]byte, []model.Source, error) {
 	if ctx, ok := state.Get[model.ContextRow](r, owner.ID); ok && k.Key() == ctx.AppID {
 		app, err := Expansion(r, ctx)
 		if err != nil {
@@ -314,7 +327,8 @@ func RenderFor(r state.Reader, k model.TemplatedRow, owner model.Owner, hostID, 
 		k = app
 	}
 	f, err := lookup.FindAnyFile(k, file)
-	useDefault := owner.Level == model.LevelPlatformContext && boot.Files[file] != nil && k.State().Files[file].Content == ""
+	useDefault := owner.Level == model.LevelPlatformContext &&
+		boot.Files[file] != nil && k.State().Files[file].Content == ""
 	if err != nil && !useDefault {
 		return nil, nil, err
 	}
@@ -324,7 +338,8 @@ func RenderFor(r state.Reader, k model.TemplatedRow, owner model.Owner, hostID, 
 	}
 	re, err := rendererFor(context.Background(), r, host, owner, see, boot)
 	if err != nil {
-		return nil, append(machineSources(r, host), model.Source{Owner: lookup.OwnerOfOrganizationID(host.OrgID)}), err // it may depend on all these
+		// It may depend on all these.
+		return nil, append(machineSources(r, host), model.Source{Owner: lookup.OwnerOfOrganizationID(host.OrgID)}), err
 	}
 	var content []byte
 	var read []model.Source

@@ -30,8 +30,8 @@ type Chain struct {
 	listed    map[string]*model.SettingRow // all settings of the owners by row key; nil: they are read one by one
 }
 
-// listedChain is ChainOf for resolving many keys. A transaction then records one read for each owner instead of one for each owner and
-// key, which would not fit into a commit for many hosts.
+// listedChain is ChainOf for resolving many keys. A transaction then records one read for each owner instead of one for
+// each owner and key, which would not fit into a commit for many hosts.
 func listedChain(r state.Reader, o model.Owner) Chain {
 	c := ChainOf(r, o)
 	c.listed = map[string]*model.SettingRow{}
@@ -104,8 +104,8 @@ func groupOwners(r state.Reader, h *model.HostRow) []model.Owner {
 	return out
 }
 
-// Resolve returns the effective settings of an application on a host, by key. Settings without a value, such as an unknown
-// property, are left out. Error: NotFound.
+// Resolve returns the effective settings of an application on a host, by key. Settings without a value, such as an
+// unknown property, are left out. Error: NotFound.
 func Resolve(r state.Reader, orgID, hostID, appID string) ([]Effective, error) {
 	if _, err := lookup.ByID[model.HostRow](r, orgID, hostID); err != nil {
 		return nil, err
@@ -117,8 +117,8 @@ func Resolve(r state.Reader, orgID, hostID, appID string) ([]Effective, error) {
 	return resolveOwner(r, lookup.OwnerOf(ctx)), nil
 }
 
-// ResolveAt returns the effective settings at an owner, by key. For a platform or distribution context these are the settings for
-// its driver. Error: NotFound.
+// ResolveAt returns the effective settings at an owner, by key. For a platform or distribution context these are the
+// settings for its driver. Error: NotFound.
 func ResolveAt(r state.Reader, o model.Owner) ([]Effective, error) {
 	if err := lookup.OwnerExists(r, o); err != nil {
 		return nil, err
@@ -161,11 +161,12 @@ func (c Chain) keys(r state.Reader) []string {
 	return slices.Compact(keys)
 }
 
-// MaxLinks is how many links are followed for a value. Without a limit, long chains of one tenant would slow down rendering on every node.
+// MaxLinks is how many links are followed for a value. Without a limit, long chains of one tenant would slow down
+// rendering on every node.
 const MaxLinks = 32
 
-// resolveKey returns the effective value of a key. seen lists the followed links: a cycle ends with the default of the link that
-// closes it, and a long chain with that of the last link.
+// resolveKey returns the effective value of a key. seen lists the followed links: a cycle ends with the default of the
+// link that closes it, and a long chain with that of the last link.
 func resolveKey(r state.Reader, c Chain, key string, seen []string) (Effective, bool) {
 	var param *model.Parameter
 	if c.Templated != nil {
@@ -181,7 +182,8 @@ func resolveKey(r state.Reader, c Chain, key string, seen []string) (Effective, 
 			return e, false
 		}
 		e.Value = asTyped(param.Value, param.Schema)
-		e.From = "organizations/" + lookup.OrganizationName(r, c.Templated.Base().OrgID) + "/" + c.Templated.Table() + "s/" + c.Templated.Base().Name + "/parameters/" + param.Name
+		e.From = "organizations/" + lookup.OrganizationName(r, c.Templated.Base().OrgID) + "/" + c.Templated.Table() + "s/" +
+			c.Templated.Base().Name + "/parameters/" + param.Name
 		return e, true
 	}
 	if len(row.Schema) > 0 {
@@ -220,7 +222,8 @@ func resolveKey(r state.Reader, c Chain, key string, seen []string) (Effective, 
 	return e, len(e.Value) > 0
 }
 
-// asTyped returns a number or boolean as the text that was written, if the schema wants text: the number 3.10 would be rendered as 3.1.
+// asTyped returns a number or boolean as the text that was written, if the schema wants text: the number 3.10 would be
+// rendered as 3.1.
 func asTyped(value, schema json.RawMessage) json.RawMessage {
 	if len(value) == 0 || strings.IndexByte(`"[{n`, value[0]) >= 0 {
 		return value
@@ -349,8 +352,8 @@ func ownerInOrganization(r state.Reader, org *model.OrganizationRow, t model.Lin
 	return lookup.OwnerOf(org), t.Host == "" && t.Application == ""
 }
 
-// Origin returns the effective value of a key for an application on a host, and its origin. A default that is a template stays one.
-// Error: NotFound.
+// Origin returns the effective value of a key for an application on a host, and its origin. A default that is a
+// template stays one. Error: NotFound.
 func Origin(r state.Reader, orgID, hostID, appName, key string) (model.OriginSetting, error) {
 	ctx, _, err := lookup.ContextByName(r, orgID, hostID, appName)
 	if err != nil {
@@ -359,10 +362,18 @@ func Origin(r state.Reader, orgID, hostID, appName, key string) (model.OriginSet
 	c := ChainOf(r, lookup.OwnerOf(ctx))
 	e, ok := resolveKey(r, c, key, nil)
 	if !ok {
-		return model.OriginSetting{}, model.Errorf(model.NotFound, "setting %q has no value for application %q on this host", key, appName)
+		return model.OriginSetting{}, model.Errorf(model.NotFound, "setting %q has no value for application %q on this host",
+			key, appName)
 	}
 	secrecy := newMarks(r, orgID).of(c, key, nil)
-	return model.OriginSetting{Key: key, Value: e.Value, Schema: e.Schema, From: e.From, Secrecy: secrecy, Source: c.sourceOf(e, secrecy)}, nil
+	return model.OriginSetting{
+		Key:     key,
+		Value:   e.Value,
+		Schema:  e.Schema,
+		From:    e.From,
+		Secrecy: secrecy,
+		Source:  c.sourceOf(e, secrecy),
+	}, nil
 }
 
 // schemaIsFinal reports whether a schema forbids overriding the setting.

@@ -37,16 +37,22 @@ func TestNearestSettingHolds(t *testing.T) {
 	check("83", "organizations/Demo/environments/Default/hosts/h1")
 	w.Set(w.Context(h, "web"), model.Setting{Key: "port", Value: rulestest.Value("84")})
 	check("84", "organizations/Demo/environments/Default/hosts/h1/applications/web")
-	w.Set(w.Owner(model.LevelOrganization, w.Org), model.Setting{Key: "port", Value: rulestest.Value("85"), Schema: rulestest.Value(`{"final":true}`)})
+	w.Set(w.Owner(model.LevelOrganization, w.Org), model.Setting{
+		Key:    "port",
+		Value:  rulestest.Value("85"),
+		Schema: rulestest.Value(`{"final":true}`),
+	})
 	check("85", "organizations/Demo")
 	w.Refused(model.Conflict, "final at organizations/Demo", func(tx *state.Tx) error {
-		return orchestrate.BulkSettings(tx, w.Owner(model.LevelHost, h), []model.Setting{{Key: "port", Value: rulestest.Value("1")}}, true, orchestrate.Trigger{})
+		return orchestrate.BulkSettings(tx, w.Owner(model.LevelHost, h),
+			[]model.Setting{{Key: "port", Value: rulestest.Value("1")}}, true, orchestrate.Trigger{})
 	})
 	many := []model.Setting{{Key: "port", Value: rulestest.Value("1")}}
 	for i := range 12 {
 		many = append(many, model.Setting{Key: "other" + strconv.Itoa(i), Value: rulestest.Value("1")})
 	}
-	w.Refused(model.Conflict, "final at organizations/Demo", func(tx *state.Tx) error { // these are looked for above all at once
+	// These are looked for above all at once.
+	w.Refused(model.Conflict, "final at organizations/Demo", func(tx *state.Tx) error {
 		return orchestrate.BulkSettings(tx, w.Owner(model.LevelHost, h), many, true, orchestrate.Trigger{})
 	})
 	w.Do(func(tx *state.Tx) error {
@@ -106,17 +112,23 @@ func TestLinkSettings(t *testing.T) {
 	check("2")
 	own := "organizations/Demo2/environments/Default/hosts/h1/applications/web/settings/port"
 	w.Refused(model.Invalid, "its link leads to itself: "+own+" -> "+own+": change", func(tx *state.Tx) error {
-		return orchestrate.BulkSettings(tx, w.Context(h1, "web"), []model.Setting{{Key: "port", Link: own, Value: rulestest.Value(`"default"`)}}, true, orchestrate.Trigger{})
+		return orchestrate.BulkSettings(tx, w.Context(h1, "web"),
+			[]model.Setting{{Key: "port", Link: own, Value: rulestest.Value(`"default"`)}}, true, orchestrate.Trigger{})
 	})
 	check("2")
 	w.Do(func(tx *state.Tx) error {
-		_, err := orchestrate.CreateOrganization(tx, model.Organization{Name: "Other", Settings: []model.Setting{{Key: "p", Value: rulestest.Value(`"stolen"`)}}}, "", false)
+		_, err := orchestrate.CreateOrganization(tx,
+			model.Organization{
+				Name:     "Other",
+				Settings: []model.Setting{{Key: "p", Value: rulestest.Value(`"stolen"`)}},
+			}, "", false)
 		return err
 	})
 	link("organizations/Other/settings/p")
 	check(`"default"`) // the wall between tenants
 	w.Refused(model.Invalid, "not the path of a setting", func(tx *state.Tx) error {
-		_, err := orchestrate.CreateSetting(tx, w.Owner(model.LevelHost, h1), model.Setting{Key: "x", Link: "nowhere"}, orchestrate.Trigger{})
+		_, err := orchestrate.CreateSetting(tx, w.Owner(model.LevelHost, h1),
+			model.Setting{Key: "x", Link: "nowhere"}, orchestrate.Trigger{})
 		return err
 	})
 }
@@ -162,7 +174,11 @@ func TestSecretsThroughLinks(t *testing.T) {
 	w.Set(host, model.Setting{Key: "b", Link: "organizations/Demo/settings/pass"})
 	w.Set(host, model.Setting{Key: "c", Link: "organizations/Demo/settings/hop"})
 	w.Set(host, model.Setting{Key: "d", Link: "organizations/Demo/settings/plain"})
-	w.Set(w.Context(h, "web"), model.Setting{Key: "pass", Value: rulestest.Value(`"s3cret"`), Schema: rulestest.Value(`{"secret":false}`)})
+	w.Set(w.Context(h, "web"), model.Setting{
+		Key:    "pass",
+		Value:  rulestest.Value(`"s3cret"`),
+		Schema: rulestest.Value(`{"secret":false}`),
+	})
 	for key, want := range map[string]bool{"a": true, "b": true, "c": true, "d": false, "pass": true, "plain": false} {
 		got, err := plan.Origin(w.DB.Local(), w.Org, h, "web", key)
 		if err != nil || got.Source.Secret != want || len(got.Value) == 0 {
@@ -186,29 +202,40 @@ func TestExplain(t *testing.T) {
 		}
 		return e
 	}
-	if e := explain("port", all); string(e.Value) != "80" || e.From != "organizations/Demo/applications/one/parameters/The port" || len(e.Candidates) != 1 || !e.Candidates[0].Counts {
+	if e := explain("port", all); string(e.Value) != "80" ||
+		e.From != "organizations/Demo/applications/one/parameters/The port" ||
+		len(e.Candidates) != 1 || !e.Candidates[0].Counts {
 		t.Errorf("a default: %+v", e)
 	}
 	w.Set(w.Owner(model.LevelOrganization, w.Org), model.Setting{Key: "base", Value: rulestest.Value("7")})
 	w.Set(w.Owner(model.LevelEnvironment, w.Env), model.Setting{Key: "port", Link: "organizations/Demo/settings/base"})
 	w.Set(w.Owner(model.LevelOrganization, w.Org), model.Setting{Key: "port", Value: rulestest.Value("1")})
 	e := explain("port", all)
-	if string(e.Value) != "7" || len(e.Candidates) != 3 || !e.Candidates[0].Counts || e.Candidates[1].Why != "a nearer one applies" || e.Candidates[2].Why != "there is a setting" {
+	if string(e.Value) != "7" || len(e.Candidates) != 3 || !e.Candidates[0].Counts ||
+		e.Candidates[1].Why != "a nearer one applies" || e.Candidates[2].Why != "there is a setting" {
 		t.Errorf("a link: %+v", e)
 	}
-	if len(e.Way) != 1 || e.Way[0] != "organizations/Demo/settings/base" || e.From != "organizations/Demo/environments/Default" {
+	if len(e.Way) != 1 || e.Way[0] != "organizations/Demo/settings/base" ||
+		e.From != "organizations/Demo/environments/Default" {
 		t.Errorf("the way of a link: %+v", e)
 	}
 	hidden := explain("port", func(o model.Owner, _ bool) bool { return o.Level != model.LevelEnvironment })
-	if !hidden.Hidden || hidden.Value != nil || !hidden.Candidates[0].Hidden || hidden.Candidates[0].Link != "" || hidden.Candidates[1].Value == nil {
+	if !hidden.Hidden || hidden.Value != nil || !hidden.Candidates[0].Hidden ||
+		hidden.Candidates[0].Link != "" || hidden.Candidates[1].Value == nil {
 		t.Errorf("what may not be read: %+v", hidden)
 	}
-	w.Set(w.Owner(model.LevelOrganization, w.Org), model.Setting{Key: "port", Value: rulestest.Value("1"), Schema: rulestest.Value(`{"final": true, "secret": true}`)})
+	w.Set(w.Owner(model.LevelOrganization, w.Org), model.Setting{
+		Key:    "port",
+		Value:  rulestest.Value("1"),
+		Schema: rulestest.Value(`{"final": true, "secret": true}`),
+	})
 	e = explain("port", all)
-	if string(e.Value) != "1" || !e.Secret || e.Candidates[0].Counts || e.Candidates[0].Why != "the one at organizations/Demo is final" || !e.Candidates[1].Final {
+	if string(e.Value) != "1" || !e.Secret || e.Candidates[0].Counts ||
+		e.Candidates[0].Why != "the one at organizations/Demo is final" || !e.Candidates[1].Final {
 		t.Errorf("a final one: %+v", e)
 	}
-	if m := explain("port", func(_ model.Owner, secret bool) bool { return !secret }); string(m.Value) != `"********"` || string(m.Candidates[1].Value) != `"********"` {
+	if m := explain("port", func(_ model.Owner, secret bool) bool { return !secret }); string(m.Value) != `"********"` ||
+		string(m.Candidates[1].Value) != `"********"` {
 		t.Errorf("masked: %+v", m)
 	}
 	if _, err := plan.Explain(w.DB.Local(), ctx, "none", all); model.CodeOf(err) != model.NotFound {

@@ -12,8 +12,8 @@ import (
 // agentSettings is the directory of the agent's configuration.
 const agentSettings = "/etc/muster-agent/"
 
-// inheritRisky merges marks, the most specific first. The first that is stated decides whether the change is risky; if it is not, the
-// result is nil.
+// inheritRisky merges marks, the most specific first. The first that is stated decides whether the change is risky; if
+// it is not, the result is nil.
 func inheritRisky(marks ...*model.Risky) *model.Risky {
 	if first := cmp.Or(marks...); first == nil || first.Off {
 		return nil
@@ -56,7 +56,8 @@ func (p *planner) taskFor(r model.Resource, verb, description string) model.Task
 	return t
 }
 
-// riskyRelease returns the mark for releasing a resource. Its own check is left out, since it tests what is being removed.
+// riskyRelease returns the mark for releasing a resource. Its own check is left out, since it tests what is being
+// removed.
 func (p *planner) riskyRelease(r model.Resource) *model.Risky {
 	mark := RiskyOf(&p.app.Document, r)
 	if mark != nil {
@@ -65,7 +66,8 @@ func (p *planner) riskyRelease(r model.Resource) *model.Risky {
 	return mark
 }
 
-// dropChecks removes the checks of an application that is being uninstalled, except for those of its _uninstall handlers.
+// dropChecks removes the checks of an application that is being uninstalled, except for those of its _uninstall
+// handlers.
 func (p *planner) dropChecks() {
 	for _, t := range p.draft.Tasks {
 		if t.Risky == nil || t.Origin.Application != p.app.Name {
@@ -80,8 +82,8 @@ func (p *planner) dropChecks() {
 	}
 }
 
-// markAction gives the mark of a handler to the tasks of one of its actions, which the draft may have had before. A handler that is not
-// risky takes no mark from a resource that it updates.
+// markAction gives the mark of a handler to the tasks of one of its actions, which the draft may have had before. A
+// handler that is not risky takes no mark from a resource that it updates.
 func (p *planner) markAction(mark *model.Risky, do model.Action) {
 	update := do.Action == "update"
 	if mark == nil || (mark.Off && update) {
@@ -108,7 +110,8 @@ func describeRisk(tasks []model.Task) string {
 			continue
 		}
 		timeout = max(timeout, t.Risky.Timeout)
-		if text := " and `" + strings.Join(t.Risky.Check, " ") + "` passes"; len(t.Risky.Check) > 0 && !strings.Contains(checks, text) {
+		if text := " and `" + strings.Join(t.Risky.Check, " ") + "` passes"; len(t.Risky.Check) > 0 &&
+			!strings.Contains(checks, text) {
 			checks += text
 		}
 	}
@@ -116,7 +119,8 @@ func describeRisk(tasks []model.Task) string {
 		return fmt.Sprintf("risky: undone unless the agent reaches the bus again%s within %d s", checks, timeout)
 	}
 	vital := []string{
-		agentSettings, "/etc/systemd/system/muster-agent", "/etc/ssh/sshd_config", "/etc/network/", "/etc/netplan/", "/etc/systemd/network/",
+		agentSettings, "/etc/systemd/system/muster-agent", "/etc/ssh/sshd_config", "/etc/network/",
+		"/etc/netplan/", "/etc/systemd/network/",
 		"/etc/NetworkManager/", "/etc/sysconfig/network", "/etc/resolv.conf", "/etc/nftables", "/etc/iptables/",
 	}
 	for _, t := range tasks {

@@ -21,7 +21,8 @@ func TestRiskyIsValidatedAndInherited(t *testing.T) {
 		{`null`, `{"timeout":1}`, "give 5 to 3600 seconds"},
 		{`null`, `{"undo":["ip link"]}`, "risky.undo must begin with"},
 	} {
-		text := fmt.Appendf(nil, `{"name":"a","risky":%s,"files":[{"name":"f","path":"/etc/ssh/sshd_config","risky":%s}]}`, c.application, c.file)
+		text := fmt.Appendf(nil, `{"name":"a","risky":%s,"files":[{"name":"f","path":"/etc/ssh/sshd_config","risky":%s}]}`,
+			c.application, c.file)
 		app, err := model.Merge(model.Application{}, text)
 		if err == nil {
 			app, err = model.Merge(app, []byte("{}")) // as it is stored and read again

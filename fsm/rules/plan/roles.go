@@ -17,8 +17,8 @@ type RoleSecret struct {
 	What  string // for errors, without the value
 }
 
-// RoleSecrets returns the secrets that the settings and applications of a role contain or may read. It leaves out the settings of single
-// hosts, which a machine cannot get by joining a role.
+// RoleSecrets returns the secrets that the settings and applications of a role contain or may read. It leaves out the
+// settings of single hosts, which a machine cannot get by joining a role.
 func RoleSecrets(r state.Reader, role *model.RoleRow) (all []RoleSecret) {
 	org := lookup.OwnerOfOrganizationID(role.OrgID)
 	marked := newMarks(r, role.OrgID)
@@ -47,7 +47,9 @@ func RoleSecrets(r state.Reader, role *model.RoleRow) (all []RoleSecret) {
 			}
 		}
 		for _, key := range slices.Sorted(maps.Keys(secret)) {
-			if o.Level == model.LevelRole || slices.ContainsFunc(apps, func(app *model.ApplicationRow) bool { return readsAny(r, app, []string{key}) }) {
+			if o.Level == model.LevelRole || slices.ContainsFunc(apps, func(app *model.ApplicationRow) bool {
+				return readsAny(r, app, []string{key})
+			}) {
 				what := fmt.Sprintf("the secret setting %q", key)
 				all = append(all, RoleSecret{o, what})
 				if o.Level == model.LevelRole && secret[key] != o { // a link
@@ -59,9 +61,12 @@ func RoleSecrets(r state.Reader, role *model.RoleRow) (all []RoleSecret) {
 	return all
 }
 
-// containsSecret reports whether an application has a secret parameter, attribute or password. What generate makes belongs to one host.
+// containsSecret reports whether an application has a secret parameter, attribute or password. What generate makes
+// belongs to one host.
 func containsSecret(app *model.ApplicationRow) bool {
-	return slices.ContainsFunc(*app.ParameterList(), func(p model.Parameter) bool { return p.Generate == 0 && model.ParseSecrecy(p.Schema) != nil }) ||
+	return slices.ContainsFunc(*app.ParameterList(), func(p model.Parameter) bool {
+		return p.Generate == 0 && model.ParseSecrecy(p.Schema) != nil
+	}) ||
 		slices.ContainsFunc(app.Document.Entries, hasSecretAttribute) ||
 		slices.ContainsFunc(app.Document.Users, func(u model.UserResource) bool { return u.Password != "" })
 }

@@ -10,8 +10,8 @@ import (
 	"github.com/muster-hq/muster/fsm/state"
 )
 
-// Scope determines what a write changes on hosts, by comparing the states before and after it. It serves small writes, deferred
-// plans and dry runs.
+// Scope determines what a write changes on hosts, by comparing the states before and after it. It serves small writes,
+// deferred plans and dry runs.
 type Scope struct {
 	Write         *model.DeferredPlan
 	before, after state.Reader
@@ -36,8 +36,8 @@ func NewScope(before, after state.Reader, write *model.DeferredPlan) *Scope {
 	return s
 }
 
-// DeferredScope returns the Scope of a deferred plan. Its undo restores the state before the write from base. after is base, or
-// the transaction that created the plan.
+// DeferredScope returns the Scope of a deferred plan. Its undo restores the state before the write from base. after is
+// base, or the transaction that created the plan.
 func DeferredScope(base *state.View, after state.Reader, p *model.DeferredPlan) (*Scope, error) {
 	if p.Kind == model.DeferredRole { // it has no undo
 		return NewScope(base, after, p), nil
@@ -53,7 +53,8 @@ func DeferredScope(base *state.View, after state.Reader, p *model.DeferredPlan) 
 	return NewScope(before, after, p), nil
 }
 
-// placesOf returns the keys of an owner and all settings that link to them, directly or indirectly, in any of the states.
+// placesOf returns the keys of an owner and all settings that link to them, directly or indirectly, in any of the
+// states.
 func placesOf(o model.Owner, keys []string, states ...state.Reader) []place {
 	var out []place
 	for _, k := range keys {
@@ -83,7 +84,8 @@ func placesOf(o model.Owner, keys []string, states ...state.Reader) []place {
 	return out
 }
 
-// OwnerIDs returns the ids of the owners of the written settings, of those that link to them, and of the hosts that a role lists.
+// OwnerIDs returns the ids of the owners of the written settings, of those that link to them, and of the hosts that a
+// role lists.
 func (s *Scope) OwnerIDs() map[string]bool {
 	ids := map[string]bool{}
 	for _, p := range s.places {
@@ -143,8 +145,8 @@ func (s *Scope) Size() (n int) {
 	return n
 }
 
-// hostsBelow returns the ids of the hosts that an owner's settings may affect; false for an organization, whose settings affect all. An
-// owner within a host has one id, which need not be that of the host.
+// hostsBelow returns the ids of the hosts that an owner's settings may affect; false for an organization, whose
+// settings affect all. An owner within a host has one id, which need not be that of the host.
 func hostsBelow(r state.Reader, o model.Owner) ([]string, bool) {
 	switch o.Level {
 	case model.LevelOrganization:
@@ -185,8 +187,9 @@ func sortContexts(cs []*model.ContextRow) []*model.ContextRow {
 	})
 }
 
-// contextsFor returns the contexts of an application that may be within an owner. It reads those of the owner's hosts if they are fewer
-// than those of the application, so that a write to a small environment does not read a large organization.
+// contextsFor returns the contexts of an application that may be within an owner. It reads those of the owner's hosts
+// if they are fewer than those of the application, so that a write to a small environment does not read a large
+// organization.
 func (s *Scope) contextsFor(o model.Owner, appID string) (out []*model.ContextRow) {
 	hosts := []string{o.ID}
 	switch o.Level {
@@ -200,7 +203,8 @@ func (s *Scope) contextsFor(o model.Owner, appID string) (out []*model.ContextRo
 		is, bounded := hostsBelow(s.after, o)
 		old, _ := hostsBelow(s.before, o)
 		hosts = slices.Compact(slices.Sorted(slices.Values(slices.Concat(old, is))))
-		if all := model.ContextsOfApplication(appID); !bounded || len(hosts) >= len(state.Keys[model.ContextRow](s.after, all)) {
+		if all := model.ContextsOfApplication(appID); !bounded ||
+			len(hosts) >= len(state.Keys[model.ContextRow](s.after, all)) {
 			return state.List[model.ContextRow](s.after, all)
 		}
 	default:
@@ -236,10 +240,12 @@ func (s *Scope) within(o model.Owner, ctx *model.ContextRow) bool {
 	return in(s.after) || in(s.before)
 }
 
-// manyKeys is the number of written keys up to which they are read one by one, so that writes of other keys do not conflict.
+// manyKeys is the number of written keys up to which they are read one by one, so that writes of other keys do not
+// conflict.
 const manyKeys = 8
 
-// keys returns the keys that a context may use and whose values may change; with differ, only those whose values do change.
+// keys returns the keys that a context may use and whose values may change; with differ, only those whose values do
+// change.
 func (s *Scope) keys(ctx *model.ContextRow, differ bool) []string {
 	app, ok := state.Get[model.ApplicationRow](s.after, ctx.AppID)
 	if !ok {
@@ -277,8 +283,8 @@ func valueAt(r state.Reader, c Chain, key string) string {
 	return string(e.Value)
 }
 
-// Affects reports whether a host with a machine may get changes, without planning them. With differ, settings count only if a
-// value changes.
+// Affects reports whether a host with a machine may get changes, without planning them. With differ, settings count
+// only if a value changes.
 func (s *Scope) Affects(hostID string, differ bool) bool {
 	return !s.Write.Unsent && s.Concerns(hostID, differ)
 }
@@ -291,14 +297,15 @@ func (s *Scope) Concerns(hostID string, differ bool) bool {
 	if _, listed := slices.BinarySearch(s.Write.HostIDs, hostID); listed || s.Write.ManyHosts {
 		return true
 	}
-	return slices.ContainsFunc(state.List[model.ContextRow](s.after, model.ContextsOf(hostID)), func(ctx *model.ContextRow) bool {
-		return slices.Contains(s.Write.Edited(), ctx.AppID) || len(s.keys(ctx, differ)) > 0
-	})
+	return slices.ContainsFunc(state.List[model.ContextRow](s.after, model.ContextsOf(hostID)),
+		func(ctx *model.ContextRow) bool {
+			return slices.Contains(s.Write.Edited(), ctx.AppID) || len(s.keys(ctx, differ)) > 0
+		})
 }
 
-// Draft plans the effect of the write for a context; the draft is empty if nothing changes. The plan is made from r, which may
-// include later writes. Contexts and machines that are newer than the write are not affected: they get the current state when
-// they are installed.
+// Draft plans the effect of the write for a context; the draft is empty if nothing changes. The plan is made from r,
+// which may include later writes. Contexts and machines that are newer than the write are not affected: they get the
+// current state when they are installed.
 func (s *Scope) Draft(r state.Reader, ctx *model.ContextRow) Draft {
 	_, had := state.Get[model.ContextRow](s.before, ctx.ID)
 	if _, machine := state.Get[model.InstanceRow](s.before, ctx.HostID); !had || !machine {
@@ -325,9 +332,9 @@ func (s *Scope) Draft(r state.Reader, ctx *model.ContextRow) Draft {
 	return d
 }
 
-// difference returns the tasks of is that differ from before or are owed, with the services that restart because of changed files. It adds
-// the removal of resources that the application no longer declares. A file that reads secrets differs with its template: whether its
-// content does would tell the author of the template something about them.
+// difference returns the tasks of is that differ from before or are owed, with the services that restart because of
+// changed files. It adds the removal of resources that the application no longer declares. A file that reads secrets
+// differs with its template: whether its content does would tell the author of the template something about them.
 func (p *planner) difference(doc *model.Application, o *owed, before, is Draft) Draft {
 	previous := map[string]*model.Task{}
 	for i := range before.Tasks {
@@ -343,8 +350,12 @@ func (p *planner) difference(doc *model.Application, o *owed, before, is Draft) 
 		old, ok := previous[key]
 		isOwed := o.includes(&t)
 		t.Restart = slices.Clone(t.Restart)
-		t.Restart = slices.DeleteFunc(t.Restart, func(from int) bool { _, differs := now[from]; return !differs })
-		same := ok && bytes.Equal(old.Want, t.Want) && sameContent(old, &t) && old.Fail == t.Fail && (before.templates[key] == "") == (is.templates[key] == "")
+		t.Restart = slices.DeleteFunc(t.Restart, func(from int) bool {
+			_, differs := now[from]
+			return !differs
+		})
+		same := ok && bytes.Equal(old.Want, t.Want) && sameContent(old, &t) && old.Fail == t.Fail &&
+			(before.templates[key] == "") == (is.templates[key] == "")
 		same = same && ((!t.Secret && !old.Secret) || before.templates[key] == is.templates[key])
 		for j, from := range t.Restart {
 			t.Restart[j] = now[from]

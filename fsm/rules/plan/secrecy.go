@@ -11,8 +11,8 @@ import (
 	"github.com/muster-hq/muster/internal/collection"
 )
 
-// See reports whether somebody may see the values of an owner's settings; with secret, also the secret ones. All that shows values, or strings
-// that may contain some, asks it.
+// See reports whether somebody may see the values of an owner's settings; with secret, also the secret ones. All that
+// shows values, or strings that may contain some, asks it.
 type See func(o model.Owner, secret bool) bool
 
 // SeeAll is the See of the server itself: files for machines contain all values.
@@ -71,8 +71,8 @@ func newMarks(r state.Reader, orgID string) marks {
 	})}
 }
 
-// of returns what is secret of the value of a key: according to the setting that applies, to any parameter of the organization with the key,
-// and to those of the settings that a link leads to.
+// of returns what is secret of the value of a key: according to the setting that applies, to any parameter of the
+// organization with the key, and to those of the settings that a link leads to.
 func (m marks) of(c Chain, key string, seen []string) *model.Secrecy {
 	out := m.parameters()[key]
 	row := ActiveSetting(m.r, c, key)
@@ -98,8 +98,8 @@ func (c Chain) sourceOf(e Effective, secrecy *model.Secrecy) model.Source {
 	return s
 }
 
-// HostSecrets returns the owners of the secrets that files of a host's machine may contain, and that its programs may print: those that its
-// rendered files have read so far, and all that its platform and distribution get.
+// HostSecrets returns the owners of the secrets that files of a host's machine may contain, and that its programs may
+// print: those that its rendered files have read so far, and all that its platform and distribution get.
 func HostSecrets(r state.Reader, hostID string) []model.Owner {
 	var out []model.Owner
 	if c, ok := state.Get[model.ChangeCounter](r, hostID); ok {
@@ -111,8 +111,8 @@ func HostSecrets(r state.Reader, hostID string) []model.Owner {
 	return out
 }
 
-// HasSecrets reports whether the machine of a host gets secrets, or will: its rendered files have read one, a resource has a secret
-// attribute, or a secret is set for it below its environment.
+// HasSecrets reports whether the machine of a host gets secrets, or will: its rendered files have read one, a resource
+// has a secret attribute, or a secret is set for it below its environment.
 func HasSecrets(r state.Reader, h *model.HostRow) bool {
 	if len(HostSecrets(r, h.ID)) > 0 {
 		return true
@@ -120,7 +120,8 @@ func HasSecrets(r state.Reader, h *model.HostRow) bool {
 	owners := []model.Owner{lookup.OwnerOf(h)}
 	for _, ctx := range state.List[model.ContextRow](r, model.ContextsOf(h.ID)) {
 		owners = append(owners, lookup.OwnerOf(ctx))
-		if app, ok := state.Get[model.ApplicationRow](r, ctx.AppID); ok && slices.ContainsFunc(app.Document.Entries, hasSecretAttribute) {
+		if app, ok := state.Get[model.ApplicationRow](r, ctx.AppID); ok &&
+			slices.ContainsFunc(app.Document.Entries, hasSecretAttribute) {
 			return true
 		}
 	}

@@ -11,8 +11,8 @@ import (
 	"github.com/muster-hq/muster/internal/freemarker"
 )
 
-// Readers returns the ids of the installed applications whose templates may read a written setting, or one that links to it. The write
-// keeps them, so that no template is parsed to tell whether it concerns a host.
+// Readers returns the ids of the installed applications whose templates may read a written setting, or one that links
+// to it. The write keeps them, so that no template is parsed to tell whether it concerns a host.
 func (s *Scope) Readers() []string {
 	var keys, apps []string
 	owners := map[model.Owner]bool{}
@@ -37,9 +37,10 @@ func readsAny(r state.Reader, app *model.ApplicationRow, keys []string) bool {
 	if app.Document.IsTemplate() && slices.ContainsFunc(keys, compile(r, app).uses.Reads) {
 		return true
 	}
-	return slices.ContainsFunc(keys, entryUses(r, app.Document.Entries...).Reads) || slices.ContainsFunc(model.TemplatesOf(app), func(f *model.File) bool {
-		return freemarker.MayUse(string(storedContent(r, app, f.Name)), keys...) && mayRead(r, app, f, keys)
-	})
+	return slices.ContainsFunc(keys, entryUses(r, app.Document.Entries...).Reads) ||
+		slices.ContainsFunc(model.TemplatesOf(app), func(f *model.File) bool {
+			return freemarker.MayUse(string(storedContent(r, app, f.Name)), keys...) && mayRead(r, app, f, keys)
+		})
 }
 
 // installedBelow returns the ids of the applications that may get the settings of an owner.
@@ -84,8 +85,9 @@ func hasHandler(app *model.ApplicationRow, key string) bool {
 	return slices.ContainsFunc(app.Document.Handlers, func(h model.Handler) bool { return h.Triggers(key) })
 }
 
-// settingsDraft plans what changed settings mean for a context: first the resources whose rendering changes, then the handlers. A file that
-// reads secrets is written if it may read a changed key: whether its content differs would tell the writer something about them.
+// settingsDraft plans what changed settings mean for a context: first the resources whose rendering changes, then the
+// handlers. A file that reads secrets is written if it may read a changed key: whether its content differs would tell
+// the writer something about them.
 func (s *Scope) settingsDraft(r state.Reader, ctx *model.ContextRow) Draft {
 	keys := s.keys(ctx, true)
 	if len(keys) == 0 { // the write may still have removed the reason to keep an earlier value
@@ -142,7 +144,8 @@ func (s *Scope) settingsDraft(r state.Reader, ctx *model.ContextRow) Draft {
 		what = "Update resources"
 	}
 	slices.Sort(named)
-	p.draft.Description = what + " of application " + p.app.Name + ": " + strings.Join(slices.Compact(named), ", ") + " changed"
+	p.draft.Description = what + " of application " + p.app.Name + ": " +
+		strings.Join(slices.Compact(named), ", ") + " changed"
 	p.draft.Warnings = p.conflicts()
 	p.draft.Keys = keys
 	if len(keys) > maxEdited {
@@ -203,7 +206,8 @@ func (p *planner) dropLastTask() {
 	p.files = slices.DeleteFunc(p.files, func(num int) bool { return num == last })
 }
 
-// inputs returns model.Task.Inputs. Without it, a file with a line like "generated at ${.now}" would never count as applied.
+// inputs returns model.Task.Inputs. Without it, a file with a line like "generated at ${.now}" would never count as
+// applied.
 func (p *planner) inputs(f *model.File) string {
 	if !p.data.timed {
 		return ""
@@ -233,13 +237,15 @@ func (p *planner) inputs(f *model.File) string {
 // maxEdited is how many edited settings or resources a change names.
 const maxEdited = 16
 
-// editedResources returns model.Change.Keys for the tasks of an edit of an application. was has the tasks before it, by doneKey.
+// editedResources returns model.Change.Keys for the tasks of an edit of an application. was has the tasks before it, by
+// doneKey.
 func editedResources(tasks []model.Task, was map[string]*model.Task) (keys []string) {
 	for i := range tasks {
 		t := &tasks[i]
 		old := was[doneKey(t)]
 		key := model.KeyResource + t.Collection + "/" + t.Resource
-		if t.Verb == verbAct || slices.Contains(keys, key) || (old != nil && !t.Secret && bytes.Equal(old.Want, t.Want) && sameContent(old, t)) {
+		if t.Verb == verbAct || slices.Contains(keys, key) ||
+			(old != nil && !t.Secret && bytes.Equal(old.Want, t.Want) && sameContent(old, t)) {
 			continue
 		}
 		keys = append(keys, key)

@@ -23,18 +23,21 @@ func wants(w *rulestest.World, hostID string) (out []string) {
 func TestServiceWithoutEnabledIsLeftAlone(t *testing.T) {
 	t.Parallel()
 	w := rulestest.New(t)
-	appID := w.App(`{"name":"a","services":[{"name":"ssh"},{"name":"null","enabled":null},{"name":"off","enabled":false}]}`)
+	appID := w.App(
+		`{"name":"a","services":[{"name":"ssh"},{"name":"null","enabled":null},{"name":"off","enabled":false}]}`)
 	h := w.Host("h1")
 	// The published client sends null for each service that does not state it.
 	w.Do(func(tx *state.Tx) error {
-		doc, err := model.Decode[model.ApplicationContext]([]byte(`{"application":"a","services":[{"name":"ssh","enabled":null},{"name":"off","enabled":null}]}`))
+		doc, err := model.Decode[model.ApplicationContext](
+			[]byte(`{"application":"a","services":[{"name":"ssh","enabled":null},{"name":"off","enabled":null}]}`))
 		if err != nil {
 			return err
 		}
 		_, err = orchestrate.InstallApplication(tx, w.Org, h, doc)
 		return err
 	})
-	if got := wants(w, h); len(got) != 3 || got[0] != "{}" || got[1] != "{}" || got[2] != `{"enabled":false,"running":false}` {
+	if got := wants(w, h); len(got) != 3 || got[0] != "{}" || got[1] != "{}" ||
+		got[2] != `{"enabled":false,"running":false}` {
 		t.Errorf("installed: %s", got)
 	}
 	update := func(patch string) {
@@ -62,7 +65,8 @@ func TestServiceWithoutEnabledIsLeftAlone(t *testing.T) {
 	w.Do(func(tx *state.Tx) error {
 		return orchestrate.UninstallApplication(tx, w.Org, h, "a", orchestrate.Trigger{})
 	})
-	if got := w.Steps(h); got != "release services null stop, release services ssh stop, release services null, release services ssh" {
+	if got := w.Steps(h); got !=
+		"release services null stop, release services ssh stop, release services null, release services ssh" {
 		t.Errorf("uninstalled: %s", got)
 	}
 }
@@ -72,8 +76,12 @@ func TestFalseAttributesOfUserReachAgent(t *testing.T) {
 	w := rulestest.New(t)
 	w.App(`{"name":"a","users":[{"name":"u","createHome":false},{"name":"v"},{"name":"w","createHome":null,"system":false}]}`)
 	h := w.Host("h1", "a")
-	w.Do(func(tx *state.Tx) error { _, err := orchestrate.Rebuild(tx, w.Org, h); return err })
-	if got := wants(w, h); got[0] != `{"createHome":false,"ensure":"present"}` || got[1] != `{"ensure":"present"}` || got[2] != `{"ensure":"present"}` {
+	w.Do(func(tx *state.Tx) error {
+		_, err := orchestrate.Rebuild(tx, w.Org, h)
+		return err
+	})
+	if got := wants(w, h); got[0] != `{"createHome":false,"ensure":"present"}` ||
+		got[1] != `{"ensure":"present"}` || got[2] != `{"ensure":"present"}` {
 		t.Errorf("got %s", got)
 	}
 }
@@ -83,12 +91,18 @@ func TestRequestedVersionIsNotExpectedLater(t *testing.T) {
 	w := rulestest.New(t)
 	w.App(rulestest.FullApp)
 	h := w.Host("h1", "full")
-	for _, c := range []struct{ verb, release string }{{"update", ""}, {"update", "1.2"}, {"install", "1.2"}, {"install", ""}} {
+	for _, c := range []struct{ verb, release string }{
+		{"update", ""},
+		{"update", "1.2"},
+		{"install", "1.2"},
+		{"install", ""},
+	} {
 		w.Do(func(tx *state.Tx) error {
 			_, err := orchestrate.RunPackageAction(tx, w.Org, h, "full", "p", c.verb, c.release)
 			return err
 		})
-		if task := w.Change(h).Tasks[0]; string(task.Watch) != `{"ensure":"present"}` || task.Monitor == nil || !*task.Monitor {
+		if task := w.Change(h).Tasks[0]; string(task.Watch) != `{"ensure":"present"}` ||
+			task.Monitor == nil || !*task.Monitor {
 			t.Errorf("%s %s is watched as %s", c.verb, c.release, task.Watch)
 		}
 		w.Finish(h)
@@ -102,7 +116,8 @@ func TestPackageActionsCannotContradictTheApplication(t *testing.T) {
 	h := w.Host("h1", "a")
 	w.Do(func(tx *state.Tx) error {
 		for _, name := range []string{"fixed", "gone"} {
-			if _, err := orchestrate.RunPackageAction(tx, w.Org, h, "a", name, "update", ""); err == nil || !strings.Contains(err.Error(), "states") {
+			if _, err := orchestrate.RunPackageAction(tx, w.Org, h, "a", name, "update", ""); err == nil ||
+				!strings.Contains(err.Error(), "states") {
 				t.Errorf("update of %s: %v", name, err)
 			}
 		}
@@ -110,8 +125,8 @@ func TestPackageActionsCannotContradictTheApplication(t *testing.T) {
 	})
 }
 
-// A handler starts no service that is described as disabled, in the application or on the host, and restarts one without a description
-// only if it runs.
+// A handler starts no service that is described as disabled, in the application or on the host, and restarts one
+// without a description only if it runs.
 func TestHandlerDoesNotStartDisabledService(t *testing.T) {
 	t.Parallel()
 	w := rulestest.New(t)
@@ -120,7 +135,10 @@ func TestHandlerDoesNotStartDisabledService(t *testing.T) {
 		{"action":"restart","resource":"service://any"},{"action":"reload","resource":"service://any"}]}]}`)
 	h := w.Host("h1", "a")
 	run := func() string {
-		w.Do(func(tx *state.Tx) error { _, err := orchestrate.RunHandler(tx, w.Org, h, "a", "all"); return err })
+		w.Do(func(tx *state.Tx) error {
+			_, err := orchestrate.RunHandler(tx, w.Org, h, "a", "all")
+			return err
+		})
 		return w.Steps(h)
 	}
 	if got := run(); got != "act services on restart, act services any try-restart, act services any try-reload" {

@@ -78,10 +78,19 @@ func shareOf(t *model.Task) string {
 // filesOfCollections returns parts of the paths that collections write without naming them in their ids.
 func filesOfCollections() map[string][]string {
 	return map[string][]string{
-		"certificates": {"/ca-certificates/", "/anchors/"}, "cron": {"/etc/cron.d/"}, "hostname": {"/etc/hostname"}, "hosts": {"/etc/hosts"},
-		collectionMounts: {"/etc/fstab"}, "sshkeys": {"/.ssh/authorized_keys"}, "sudoers": {"/etc/sudoers"}, "sysctl": {"/etc/sysctl."},
-		"timers": {"/etc/systemd/system/"}, "timezone": {"/etc/localtime", "/etc/timezone"},
-		model.TypeRepositories: {"/etc/apt/sources.list", "/repos.d/", "/etc/yum.repos.d/", "/etc/apk/repositories", "/etc/pacman.conf"},
+		"certificates":   {"/ca-certificates/", "/anchors/"},
+		"cron":           {"/etc/cron.d/"},
+		"hostname":       {"/etc/hostname"},
+		"hosts":          {"/etc/hosts"},
+		collectionMounts: {"/etc/fstab"},
+		"sshkeys":        {"/.ssh/authorized_keys"},
+		"sudoers":        {"/etc/sudoers"},
+		"sysctl":         {"/etc/sysctl."},
+		"timers":         {"/etc/systemd/system/"},
+		"timezone":       {"/etc/localtime", "/etc/timezone"},
+		model.TypeRepositories: {
+			"/etc/apt/sources.list", "/repos.d/", "/etc/yum.repos.d/", "/etc/apk/repositories", "/etc/pacman.conf",
+		},
 	}
 }
 
@@ -127,8 +136,8 @@ func indexApplies(tasks []model.Task, files map[string][]string) applies {
 	return a
 }
 
-// needing returns the tasks that cannot run while the resource of a release is there. If one takes its path, it is the last of them.
-// Otherwise any later task may be the successor.
+// needing returns the tasks that cannot run while the resource of a release is there. If one takes its path, it is the
+// last of them. Otherwise any later task may be the successor.
 func (a applies) needing(t *model.Task, files map[string][]string) extent {
 	sharing := a.shares[shareOf(t)].with(a.inFilesOf[t.Collection])
 	name := pathOf(t)
@@ -155,9 +164,9 @@ func (a applies) needing(t *model.Task, files map[string][]string) extent {
 	return sharing.until(a.all)
 }
 
-// placeReleases orders the tasks of an edit so that a resource stays until its successor works. Releases follow the applies, and precede
-// the actions. One that is in the way of an apply comes just before it, and names the successor after whose failure the agent puts it
-// back. Contents are renumbered, and may be nil.
+// placeReleases orders the tasks of an edit so that a resource stays until its successor works. Releases follow the
+// applies, and precede the actions. One that is in the way of an apply comes just before it, and names the successor
+// after whose failure the agent puts it back. Contents are renumbered, and may be nil.
 func placeReleases(tasks []model.Task, contents map[int][]byte) ([]model.Task, map[int][]byte) {
 	if !slices.ContainsFunc(tasks, func(t model.Task) bool { return t.Verb == VerbRelease }) {
 		return tasks, contents

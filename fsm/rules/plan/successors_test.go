@@ -17,12 +17,17 @@ func TestReleaseComesLastOrNamesItsSuccessor(t *testing.T) {
 	const web = `"services": [{"name": "web"}], `
 	for _, c := range [][3]string{
 		{list(cron("one")), list(cron("two")), "root#two -root#one"},
-		{list(cron("one")), list(entry("cron", "one", `"user": "u", "schedule": "@daily", "command": "true"`)), "-root#one>cron/u#one u#one"},
+		{list(cron("one")), list(entry("cron", "one", `"user": "u", "schedule": "@daily", "command": "true"`)),
+			"-root#one>cron/u#one u#one"},
 		{web + list(archive("/1")), web + list(archive("/2")), "/2#a web -/1#a"},
-		{`"services": [{"name": "a"}], "packages": [{"name": "a"}]`, `"services": [{"name": "b"}], "packages": [{"name": "b"}]`, "-a>services/b b b -a -a"},
-		{web + list(entry("links", "l", `"path": "/1", "target": "x"`)), web + list(entry("links", "l", `"path": "/2", "target": "x"`)), "/2 -/1>services/web web"},
-		{list(entry("links", "l", `"path": "/etc/cron.d/muster-one", "target": "x"`)), list(cron("one")), "-/etc/cron.d/muster-one>cron/root#one root#one"},
-		{`"directories": [{"name": "d", "path": "/1/d"}]`, `"directories": [], ` + list(archive("/1")), "-/1/d>archives//1#a /1#a"},
+		{`"services": [{"name": "a"}], "packages": [{"name": "a"}]`,
+			`"services": [{"name": "b"}], "packages": [{"name": "b"}]`, "-a>services/b b b -a -a"},
+		{web + list(entry("links", "l", `"path": "/1", "target": "x"`)),
+			web + list(entry("links", "l", `"path": "/2", "target": "x"`)), "/2 -/1>services/web web"},
+		{list(entry("links", "l", `"path": "/etc/cron.d/muster-one", "target": "x"`)), list(cron("one")),
+			"-/etc/cron.d/muster-one>cron/root#one root#one"},
+		{`"directories": [{"name": "d", "path": "/1/d"}]`,
+			`"directories": [], ` + list(archive("/1")), "-/1/d>archives//1#a /1#a"},
 	} {
 		w := rulestest.New(t)
 		id := w.App(`{"name": "app", ` + c[0] + `}`)

@@ -28,14 +28,20 @@ func MissingSecrets(r state.Reader, ctx *model.ContextRow) (missing []model.Para
 func (c Chain) assumeGenerated(r state.Reader, host *model.HostRow) {
 	for _, p := range *c.Templated.ParameterList() {
 		if p.Generate > 0 && ActiveSetting(r, c, p.Key) == nil {
-			row := &model.SettingRow{Owner: lookup.OwnerOf(host), Name: p.Key, Value: []byte(lookup.Mask), Schema: model.SecretSchema(nil)}
+			row := &model.SettingRow{
+				Owner:  lookup.OwnerOf(host),
+				Name:   p.Key,
+				Value:  []byte(lookup.Mask),
+				Schema: model.SecretSchema(nil),
+			}
 			c.listed[row.Key()] = row
 		}
 	}
 }
 
-// checkEmptyLists returns Invalid if an empty list of hosts decides what an application declares, and the machine has a resource that the
-// expansion lacks or makes absent. As a failed expansion, this holds for every way to plan, and ends when the list has a host again.
+// checkEmptyLists returns Invalid if an empty list of hosts decides what an application declares, and the machine has a
+// resource that the expansion lacks or makes absent. As a failed expansion, this holds for every way to plan, and ends
+// when the list has a host again.
 func checkEmptyLists(r state.Reader, host *model.HostRow, app, expanded *model.ApplicationRow, chain Chain) error {
 	key := decidingEmptyList(r, app, chain)
 	if key == "" {
@@ -43,7 +49,8 @@ func checkEmptyLists(r state.Reader, host *model.HostRow, app, expanded *model.A
 	}
 	had := map[resourceKey]*model.Task{}
 	maps.Copy(had, appliedTo(r, host.ID))
-	changes := slices.Concat(state.List[model.Change](r, model.FailedChangesOf(host.ID)), state.List[model.Change](r, model.OpenChangesOf(host.ID)))
+	changes := slices.Concat(state.List[model.Change](r, model.FailedChangesOf(host.ID)),
+		state.List[model.Change](r, model.OpenChangesOf(host.ID)))
 	slices.SortFunc(changes, func(a, b *model.Change) int { return a.OrderNum - b.OrderNum })
 	for _, c := range changes {
 		tasks := lookup.WithTasks(r, c).Tasks
@@ -71,14 +78,16 @@ func checkEmptyLists(r state.Reader, host *model.HostRow, app, expanded *model.A
 	return nil
 }
 
-// decidingEmptyList returns the first key whose value is an empty list of hosts that a field may read, or "". The chain must be listed.
+// decidingEmptyList returns the first key whose value is an empty list of hosts that a field may read, or "". The chain
+// must be listed.
 func decidingEmptyList(r state.Reader, app *model.ApplicationRow, chain Chain) (first string) {
 	for _, s := range chain.listed {
 		if (s.Hosts == "" && s.Link == "") || (first != "" && s.Name >= first) {
 			continue
 		}
 		e, _ := resolveKey(r, chain, s.Name, nil)
-		if e.Listed && string(e.Value) == "[]" && slices.ContainsFunc(withDependents(r, app, []string{s.Name}), compile(r, app).fields.Reads) {
+		if e.Listed && string(e.Value) == "[]" &&
+			slices.ContainsFunc(withDependents(r, app, []string{s.Name}), compile(r, app).fields.Reads) {
 			first = s.Name
 		}
 	}

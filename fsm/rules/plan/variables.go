@@ -38,7 +38,8 @@ func (c Chain) isComputed(r state.Reader, key string) bool {
 	return ok && ActiveSetting(r, c, key) == nil
 }
 
-// FactsDigest returns the digest of the facts with which the application of a context is expanded; with another id, that of the host.
+// FactsDigest returns the digest of the facts with which the application of a context is expanded; with another id,
+// that of the host.
 func FactsDigest(r state.Reader, hostID, contextID string) string {
 	if row, ok := state.Get[model.FactsRow](r, hostID); ok {
 		if held, ok := row.Held[contextID]; ok {
@@ -149,8 +150,8 @@ type itemList struct {
 	err   error
 }
 
-// scope returns the data for the resource that is being rendered: with its item, if it has one. After an error it returns the sources that
-// the error may depend on.
+// scope returns the data for the resource that is being rendered: with its item, if it has one. After an error it
+// returns the sources that the error may depend on.
 func (re *Renderer) scope() (*freemarker.Value, []model.Source, error) {
 	b := re.bound
 	if re.err != nil { // that depends on all settings
@@ -168,7 +169,8 @@ func (re *Renderer) scope() (*freemarker.Value, []model.Source, error) {
 		re.items[b.Each] = list
 	}
 	if list.err != nil || b.Index >= len(list.items) || len(list.items) != b.Count {
-		return nil, list.read, fmt.Errorf("each: %w", cmp.Or(list.err, errors.New("the number of its items depends on a secret")))
+		return nil, list.read, fmt.Errorf("each: %w",
+			cmp.Or(list.err, errors.New("the number of its items depends on a secret")))
 	}
 	item, err := freemarker.DecodeJSON(list.items[b.Index].Value)
 	re.derived[itemVariable] = list.read
@@ -183,8 +185,8 @@ func (p *planner) renderer() *Renderer {
 	return p.data
 }
 
-// withSecrets returns a user with its password, or a repository with its location, evaluated with the values of secrets. It also returns the
-// owners of those that it read.
+// withSecrets returns a user with its password, or a repository with its location, evaluated with the values of
+// secrets. It also returns the owners of those that it read.
 func (p *planner) withSecrets(r model.Resource) (model.Resource, []model.Owner, error) {
 	b := model.BindingOf(r)
 	if b.Secret == "" {
@@ -211,7 +213,8 @@ func (p *planner) withSecrets(r model.Resource) (model.Resource, []model.Owner, 
 	return r, nil, nil
 }
 
-// Computed returns the settings of a context with the values of those defaults that are templates. These may contain secrets.
+// Computed returns the settings of a context with the values of those defaults that are templates. These may contain
+// secrets.
 func Computed(r state.Reader, ctx *model.ContextRow, settings []Effective) []Effective {
 	p := newPlanner(r, ctx)
 	if p == nil || p.app.Document.Format != model.Format2 {
@@ -226,8 +229,8 @@ func Computed(r state.Reader, ctx *model.ContextRow, settings []Effective) []Eff
 	return settings
 }
 
-// defaultsOf returns a function that evaluates a default of the application of a context. That gives a mask if the default reads a secret, or
-// what see hides.
+// defaultsOf returns a function that evaluates a default of the application of a context. That gives a mask if the
+// default reads a secret, or what see hides.
 func defaultsOf(r state.Reader, context model.Owner, see See) func(key string) (json.RawMessage, error) {
 	public := See(func(o model.Owner, secret bool) bool { return !secret && see(o, false) })
 	var re *Renderer

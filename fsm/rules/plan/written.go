@@ -13,8 +13,8 @@ const (
 	maxEarlierChange = 50      // changes in which earlier contents are looked for
 )
 
-// WrittenDiffs returns, by task, how the files of a change differ from those that earlier changes wrote. It leaves out files that read
-// secrets, and those whose earlier content is unknown.
+// WrittenDiffs returns, by task, how the files of a change differ from those that earlier changes wrote. It leaves out
+// files that read secrets, and those whose earlier content is unknown.
 func WrittenDiffs(r state.Reader, c *model.Change) map[int]string {
 	writes := func(t model.Task) bool { return t.Collection == model.TypeFiles && t.Verb == VerbApply && t.Fail == "" }
 	files := map[string]model.Task{} // by path

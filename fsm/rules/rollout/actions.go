@@ -24,7 +24,8 @@ type World struct {
 	AgentBinary orchestrate.FindAgentBinary // nil: agents cannot be upgraded
 	// May reports whether an actor has a right at a host. If it is nil, no command and no check runs.
 	May func(r state.Reader, actor model.JobActor, h *model.HostRow, right model.Right) bool
-	// Select returns the hosts of a selector that an actor may read, by name. If it is nil, no orchestration with a query runs.
+	// Select returns the hosts of a selector that an actor may read, by name. If it is nil, no orchestration with a query
+	// runs.
 	Select func(r state.Reader, orgID string, actor model.JobActor, query string) ([]*model.HostRow, error)
 }
 
@@ -55,8 +56,9 @@ type target struct {
 	result any  // see Do
 }
 
-// Do carries an action out on one host, at once. Unlike a rollout it skips nothing: what is impossible is an error. It returns the
-// *model.Change, *model.WaiverRow or *model.QuestionRow of the action, or nil. The Change is nil if there was nothing to do.
+// Do carries an action out on one host, at once. Unlike a rollout it skips nothing: what is impossible is an error. It
+// returns the *model.Change, *model.WaiverRow or *model.QuestionRow of the action, or nil. The Change is nil if there
+// was nothing to do.
 func (w World) Do(tx *state.Tx, h *model.HostRow, a model.HostAction) (any, error) {
 	def, err := ActionNamed(a.Action)
 	if err == nil && (a.Action == "patch" || a.Action == "reboot") { // their body may have any argument
@@ -73,8 +75,8 @@ func (w World) Do(tx *state.Tx, h *model.HostRow, a model.HostAction) (any, erro
 	return t.result, err
 }
 
-// carryOut does the action of a rollout on a host, and returns the action that undoes it. After an error nothing is written.
-// If the host gets the edit of another rollout with it, ro gets the limits of that one.
+// carryOut does the action of a rollout on a host, and returns the action that undoes it. After an error nothing is
+// written. If the host gets the edit of another rollout with it, ro gets the limits of that one.
 func (w World) carryOut(tx *state.Tx, ro *model.RolloutRow, hostID string) (*model.HostAction, error) {
 	h, err := lookup.ByID[model.HostRow](tx, ro.OrgID, hostID)
 	if err != nil {
@@ -143,7 +145,9 @@ func (t *target) stillHas(a *model.HostAction) bool {
 		}
 		return bytes.Equal(model.ToJSON(now.Value), model.ToJSON(a.Value))
 	case "configure":
-		return slices.EqualFunc(t.context().Services, a.Services, func(x, y model.ServiceSwitch) bool { return reflect.DeepEqual(x, y) })
+		return slices.EqualFunc(t.context().Services, a.Services, func(x, y model.ServiceSwitch) bool {
+			return reflect.DeepEqual(x, y)
+		})
 	case "move":
 		return environmentName(t.tx, t.host.EnvID()) == a.Environment
 	case "label":
@@ -195,18 +199,26 @@ func (t *target) install() error {
 
 func (t *target) remove() error {
 	ctx := t.context()
-	t.undo = &model.HostAction{Action: "install", Application: t.Application, Services: ctx.Services, Settings: lookup.OwnSettings(t.tx, lookup.OwnerOf(ctx))}
-	return orchestrate.UninstallApplication(t.tx, t.host.OrgID, t.host.ID, t.Application, orchestrate.Trigger{Handlers: true, Purge: t.Purge})
+	t.undo = &model.HostAction{
+		Action:      "install",
+		Application: t.Application,
+		Services:    ctx.Services,
+		Settings:    lookup.OwnSettings(t.tx, lookup.OwnerOf(ctx)),
+	}
+	return orchestrate.UninstallApplication(t.tx, t.host.OrgID, t.host.ID, t.Application,
+		orchestrate.Trigger{Handlers: true, Purge: t.Purge})
 }
 
 func (t *target) configure() error {
 	t.undo = &model.HostAction{Action: "configure", Application: t.Application, Services: t.context().Services}
 	patch := model.ToJSON(map[string]any{"services": append([]model.ServiceSwitch{}, t.Services...)})
-	_, err := orchestrate.UpdateContext(t.tx, t.host.OrgID, t.host.ID, t.Application, patch, orchestrate.Trigger{Handlers: true})
+	_, err := orchestrate.UpdateContext(t.tx, t.host.OrgID, t.host.ID, t.Application,
+		patch, orchestrate.Trigger{Handlers: true})
 	return err
 }
 
-// set writes or deletes a setting of the host, or of its application. An undo has the whole earlier setting instead of a value.
+// set writes or deletes a setting of the host, or of its application. An undo has the whole earlier setting instead of
+// a value.
 func (t *target) set() error {
 	owner := t.owner()
 	trigger := orchestrate.Trigger{Handlers: true}
@@ -360,7 +372,9 @@ func (t *target) power() error {
 
 func (t *target) hasPower() string {
 	done := map[model.InstanceState][]string{
-		model.InstanceRunning: {"start", "resume"}, model.InstanceStopped: {"stop", "off"}, model.InstancePaused: {"pause"},
+		model.InstanceRunning: {"start", "resume"},
+		model.InstanceStopped: {"stop", "off"},
+		model.InstancePaused:  {"pause"},
 	}
 	if i, ok := state.Get[model.InstanceRow](t.tx, t.host.ID); ok && slices.Contains(done[i.State], t.Verb) {
 		return "its machine is " + strings.ToLower(string(i.State)) + " already"

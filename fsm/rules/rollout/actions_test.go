@@ -41,8 +41,14 @@ func TestActionsOnASelectionAndTheirReverts(t *testing.T) {
 		{`"action": "label", "labels": {"tier": "web"}`, `"tier":"web"`, `null,"applications"`},
 		{fields: `"action": "reapply"`, done: "whole expected state"},
 		{fields: `"action": "handler", "application": "web", "handler": "reload"`, done: "Run handler reload"},
-		{fields: `"action": "service", "application": "web", "name": "nginx", "verb": "restart"`, done: "Restart service nginx of"},
-		{fields: `"action": "package", "application": "web", "name": "nginx", "verb": "update"`, done: "Update package nginx"},
+		{
+			fields: `"action": "service", "application": "web", "name": "nginx", "verb": "restart"`,
+			done:   "Restart service nginx of",
+		},
+		{
+			fields: `"action": "package", "application": "web", "name": "nginx", "verb": "update"`,
+			done:   "Update package nginx",
+		},
 		{fields: `"action": "upgrade"`, done: "Upgrade the agent"},
 		{fields: `"action": "pause", "for": "2h", "reason": "disks"`, done: `"reason":"disks","by":"admin"`},
 	} {
@@ -70,7 +76,8 @@ func TestActionsOnASelectionAndTheirReverts(t *testing.T) {
 		return err
 	})
 	s.Names = append(s.Names, "namesake")
-	s.Expect(s.Act(waves{}, `"action": "move", "environment": "Prod"`), "failed", counts{Succeeded: 1, Failed: 1, Skipped: 1})
+	s.Expect(s.Act(waves{}, `"action": "move", "environment": "Prod"`), "failed",
+		counts{Succeeded: 1, Failed: 1, Skipped: 1})
 }
 
 func TestActionsThatAreCanceledNeverRun(t *testing.T) {
@@ -97,11 +104,14 @@ func TestActionsAndTheirRevertsKeepLaterEdits(t *testing.T) {
 		fields string
 		edit   rulestest.Write
 	}{
-		{`"action": "set", "key": "limits", "value": {"b": "<", "a": 1.0}`, s.PutSetting(s.Owner(model.LevelHost, h), "limits", "2")},
+		{`"action": "set", "key": "limits", "value": {"b": "<", "a": 1.0}`,
+			s.PutSetting(s.Owner(model.LevelHost, h), "limits", "2")},
 		{`"action": "label", "labels": {"tier": "web"}`, s.UpdateHost(h, `{"labels": {"tier": "db"}}`)},
-		{`"action": "configure", "application": "web", "services": [{"name": "nginx", "enabled": false}]`, func(tx *state.Tx) error {
-			return rulestest.Err(orchestrate.UpdateContext(tx, s.Org, h, "web", []byte(`{"services": []}`), orchestrate.Trigger{Handlers: true}))
-		}},
+		{`"action": "configure", "application": "web", "services": [{"name": "nginx", "enabled": false}]`,
+			func(tx *state.Tx) error {
+				return rulestest.Err(orchestrate.UpdateContext(tx, s.Org, h, "web",
+					[]byte(`{"services": []}`), orchestrate.Trigger{Handlers: true}))
+			}},
 	} {
 		id := s.Act(waves{}, c.fields)
 		s.Settle()

@@ -17,8 +17,8 @@ const fixedWork = "-"
 // differsFromPlan begins the reason of a rollout that has stopped for its plan.
 const differsFromPlan = "the next host would get something other than the plan has shown: "
 
-// Digests returns the digests of all hosts that a dry run affects, at once or in a later turn. own is the rollout that the write begins or
-// controls, or nil. The digests of its hosts are those that Bind needs.
+// Digests returns the digests of all hosts that a dry run affects, at once or in a later turn. own is the rollout that
+// the write begins or controls, or nil. The digests of its hosts are those that Bind needs.
 func (w World) Digests(ctx context.Context, tx *state.Tx, own *model.RolloutRow) (orchestrate.Digests, error) {
 	out, err := orchestrate.DigestHosts(ctx, tx)
 	if err != nil {
@@ -64,12 +64,14 @@ func Terms(tx *state.Tx) (terms []string) {
 	return terms
 }
 
-// turnDigests returns the digests of the hosts to which a dry run gives a turn in a rollout: those that it selects, resumes or retries.
+// turnDigests returns the digests of the hosts to which a dry run gives a turn in a rollout: those that it selects,
+// resumes or retries.
 func (w World) turnDigests(ctx context.Context, tx *state.Tx, ro *model.RolloutRow) (orchestrate.Digests, error) {
 	view := tx.Before()
 	out := orchestrate.Digests{}
 	old, exists := state.Get[model.RolloutRow](view, ro.Key())
-	if (!exists && ro.Selected == "") || (exists && !resumes(old, ro) && (ro.Halt == model.RolloutPaused || ro.Outcome != "")) {
+	if (!exists && ro.Selected == "") ||
+		(exists && !resumes(old, ro) && (ro.Halt == model.RolloutPaused || ro.Outcome != "")) {
 		return out, nil
 	}
 	if exists && !resumes(old, ro) {
@@ -134,7 +136,8 @@ func (w World) turnDigest(view *state.View, ro model.RolloutRow, hostID string) 
 	return state.Digest(model.ToJSON([]any{digest, ro.Action, commandsDigest(view, ro.Orchestration, hostID)}))[:32]
 }
 
-// commandsDigest returns the digest of the operations of a run with the values of a host. Commands have no tasks. The run may be nil.
+// commandsDigest returns the digest of the operations of a run with the values of a host. Commands have no tasks. The
+// run may be nil.
 func commandsDigest(r state.Reader, run *model.OrchestrationRun, hostID string) string {
 	h, ok := state.Get[model.HostRow](r, hostID)
 	if run == nil || !ok {
@@ -148,8 +151,9 @@ func commandsDigest(r state.Reader, run *model.OrchestrationRun, hostID string) 
 	return state.Digest(model.ToJSON(commands))[:32]
 }
 
-// Bind stores the result of Digests with the action that a transaction begins, or with a bound action that it resumes. Each host is
-// compared with it in its turn. Other rollouts need none: the changes of an edit are fixed when it is planned, and a command is in its row.
+// Bind stores the result of Digests with the action that a transaction begins, or with a bound action that it resumes.
+// Each host is compared with it in its turn. Other rollouts need none: the changes of an edit are fixed when it is
+// planned, and a command is in its row.
 func Bind(tx *state.Tx, key string, hosts orchestrate.Digests) (err error) {
 	ro, ok := state.Edit[model.RolloutRow](tx, key)
 	if !ok || ro.Action == nil || actionOf(ro).executes() {
@@ -164,7 +168,8 @@ func Bind(tx *state.Tx, key string, hosts orchestrate.Digests) (err error) {
 	return state.Put(tx, ro)
 }
 
-// BindSteps is Bind for the orchestrations that a transaction triggers, or begins in a pipeline. Call it once the plan of the transaction is compared.
+// BindSteps is Bind for the orchestrations that a transaction triggers, or begins in a pipeline. Call it once the plan
+// of the transaction is compared.
 func (w World) BindSteps(ctx context.Context, tx *state.Tx) error {
 	for _, ro := range state.Created[model.RolloutRow](tx) {
 		if ro.Orchestration == nil || (ro.Orchestration.Pipeline == "" && !ro.Orchestration.Triggered) {
@@ -183,7 +188,8 @@ func (w World) BindSteps(ctx context.Context, tx *state.Tx) error {
 
 // differs reports whether the turn of a host would now do something other than its plan has shown.
 func (w World) differs(view *state.View, ro *model.RolloutRow, row *model.RolloutHostRow) (bool, error) {
-	// With changes before its turn, the host links to one that has had its own. Then the rollout itself causes the difference.
+	// With changes before its turn, the host links to one that has had its own. Then the rollout itself causes the
+	// difference.
 	if ro.Plan == "" || row.State != model.RolloutPending || row.Follows || len(row.Changes) > 0 || moved(view, row) {
 		return false, nil
 	}
@@ -197,7 +203,8 @@ func (w World) differs(view *state.View, ro *model.RolloutRow, row *model.Rollou
 
 // stopsForPlan stops a rollout if a host differs from its plan, and reports whether the host must not begin.
 func (w World) stopsForPlan(tx *state.Tx, ro *model.RolloutRow, row *model.RolloutHostRow) (bool, error) {
-	if ro.Plan != "" && ro.Halt == model.RolloutStopped && row.State == model.RolloutPending { // for an earlier host of this commit
+	// For an earlier host of this commit.
+	if ro.Plan != "" && ro.Halt == model.RolloutStopped && row.State == model.RolloutPending {
 		return true, nil
 	}
 	differs, err := w.differs(tx.Before(), ro, row)
@@ -212,7 +219,8 @@ func acceptHint(ro *model.RolloutRow) string {
 	return "review muster rollout resume " + ro.ID + " --dry-run, and accept that plan with --plan"
 }
 
-// CheckPlan returns an *orchestrate.InUseError with Conflict if hosts of a rollout differ from its plan, so that it would stop at them.
+// CheckPlan returns an *orchestrate.InUseError with Conflict if hosts of a rollout differ from its plan, so that it
+// would stop at them.
 func (w World) CheckPlan(ctx context.Context, view *state.View, ro *model.RolloutRow) error {
 	var hosts []*model.HostRow
 	for _, row := range load(view, ro).rows {
@@ -228,11 +236,15 @@ func (w World) CheckPlan(ctx context.Context, view *state.View, ro *model.Rollou
 		return nil
 	}
 	slices.SortFunc(hosts, func(a, b *model.HostRow) int { return cmp.Compare(a.Name, b.Name) })
-	return &orchestrate.InUseError{Hosts: hosts, Refused: model.Errorf(model.Conflict,
-		"hosts would get something other than the plan of this rollout has shown: %s", acceptHint(ro))}
+	return &orchestrate.InUseError{
+		Hosts: hosts,
+		Refused: model.Errorf(model.Conflict,
+			"hosts would get something other than the plan of this rollout has shown: %s", acceptHint(ro)),
+	}
 }
 
-// PreviewRest carries an action out in a dry run, like Start, on the hosts that await their turn and for which may returns true.
+// PreviewRest carries an action out in a dry run, like Start, on the hosts that await their turn and for which may
+// returns true.
 func (w World) PreviewRest(tx *state.Tx, ro model.RolloutRow, may func(*model.HostRow) bool) (model.Plan, error) {
 	ids, err := awaitingTurn(tx.Before(), &ro)
 	var hosts []*model.HostRow

@@ -19,12 +19,15 @@ const checkLimit = 5 * time.Minute
 // checkExecution is the name of the execution of a check.
 const checkExecution = "check"
 
-// nextCheck returns the step for the hosts whose check or soak needs one. Otherwise the step has the time when the first soak ends.
+// nextCheck returns the step for the hosts whose check or soak needs one. Otherwise the step has the time when the
+// first soak ends.
 func (w World) nextCheck(r state.Reader, s status) (next step) {
 	for _, row := range s.rows {
 		switch {
-		case row.State != model.RolloutRunning || (row.Check != model.CheckDue && row.Check != model.CheckSoaking) || hasOpenChanges(r, row):
-		case row.Check == model.CheckDue || s.Outcome != "" || !r.Now().Before(row.SoakEnds) || agentLost(r, row) || brokenService(r, row) != "":
+		case row.State != model.RolloutRunning || (row.Check != model.CheckDue && row.Check != model.CheckSoaking) ||
+			hasOpenChanges(r, row):
+		case row.Check == model.CheckDue || s.Outcome != "" || !r.Now().Before(row.SoakEnds) ||
+			agentLost(r, row) || brokenService(r, row) != "":
 			next.rows = append(next.rows, row)
 		case next.at.IsZero() || row.SoakEnds.Before(next.at):
 			next.at = row.SoakEnds
@@ -56,7 +59,8 @@ func (w World) check(tx *state.Tx, ro *model.RolloutRow, row *model.RolloutHostR
 		return agents.EndRolloutHost(tx, row, model.RolloutCanceled, "it has done its work, but was not checked to the end")
 	case row.Check == model.CheckDue && !hasMachine(tx, h.ID):
 		row.Check = model.CheckSkipped
-		return agents.EndRolloutHost(tx, row, model.RolloutSucceeded, "it has no machine with an agent, so nothing was checked")
+		return agents.EndRolloutHost(tx, row, model.RolloutSucceeded,
+			"it has no machine with an agent, so nothing was checked")
 	case row.Check == model.CheckSoaking && agentLost(tx, row):
 		return failCheck(tx, row, "its agent went offline during the soak")
 	case ro.Waves.Check == "" || brokenService(tx, row) != "":
@@ -67,14 +71,18 @@ func (w World) check(tx *state.Tx, ro *model.RolloutRow, row *model.RolloutHostR
 	}
 	row.Check = model.CheckRunning
 	err := agents.StartExecution(tx, row, model.ExecutionSpec{
-		Name: checkExecution, Kind: model.ExecuteCommand, Limit: checkLimit, Expires: checkLimit,
+		Name:    checkExecution,
+		Kind:    model.ExecuteCommand,
+		Limit:   checkLimit,
+		Expires: checkLimit,
 		Payload: model.ToJSON(model.CommandPayload{Argv: []string{"sh", "-c", ro.Waves.Check}, Repeat: true}),
 	})
 	return cmp.Or(err, state.Put(tx, row))
 }
 
-// MayCheck returns Forbidden unless the author of a check may run commands on a host, and its machine allows them. The rights are those of
-// this moment, since a check also reaches hosts that were unknown when it was written: through links, deferred plans and corrections.
+// MayCheck returns Forbidden unless the author of a check may run commands on a host, and its machine allows them. The
+// rights are those of this moment, since a check also reaches hosts that were unknown when it was written: through
+// links, deferred plans and corrections.
 func (w World) MayCheck(r state.Reader, author model.JobActor, h *model.HostRow) error {
 	if !w.mayExecute(r, author, h) {
 		return model.Errorf(model.Forbidden, "%s may not run commands on the host", author.Name)
@@ -85,7 +93,8 @@ func (w World) MayCheck(r state.Reader, author model.JobActor, h *model.HostRow)
 	return nil
 }
 
-// afterCheck continues the turn of a host whose check has ended. The result is out of date if the host has got more work meanwhile.
+// afterCheck continues the turn of a host whose check has ended. The result is out of date if the host has got more
+// work meanwhile.
 func afterCheck(tx *state.Tx, ro *model.RolloutRow, row *model.RolloutHostRow) error {
 	done, ok := agents.ExecutionOf(tx, row, row.Awaits)
 	row.Awaits = ""
@@ -106,7 +115,8 @@ func endCheck(tx *state.Tx, ro *model.RolloutRow, row *model.RolloutHostRow, fai
 		row.Check = "" // a retry applies the description again
 		return agents.EndRolloutHost(tx, row, model.RolloutFailed, broken)
 	case failure != "":
-		return failCheck(tx, row, fmt.Sprintf("the check failed%s: %s", map[bool]string{true: " after the soak"}[soaked], failure))
+		return failCheck(tx, row,
+			fmt.Sprintf("the check failed%s: %s", map[bool]string{true: " after the soak"}[soaked], failure))
 	case !soaked && ro.Waves.SoakTime() > 0:
 		row.Check = model.CheckSoaking
 		row.SoakEnds = tx.Now().Add(ro.Waves.SoakTime())

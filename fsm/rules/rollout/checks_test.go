@@ -90,7 +90,9 @@ func TestSoakEndsEarlyIfSomethingGoesWrong(t *testing.T) {
 		"service drifts": {func(s *rulestest.Site, _ string) {
 			s.Report("h00", "web", "services/nginx", "stopped", model.Correction{})
 		}, model.RolloutStopped, stopped},
-		"canceled": {func(s *rulestest.Site, id string) { s.Do(s.Control(id, rollout.VerbCancel)) }, model.RolloutCanceled, model.RolloutCounts{Canceled: 2}},
+		"canceled": {func(s *rulestest.Site, id string) {
+			s.Do(s.Control(id, rollout.VerbCancel))
+		}, model.RolloutCanceled, model.RolloutCounts{Canceled: 2}},
 	} {
 		t.Run(name, func(t *testing.T) {
 			t.Parallel()

@@ -42,7 +42,8 @@ func (v Viewer) Contexts(orchestrationID string) (docs []model.OrchestrationCont
 	return docs
 }
 
-// Context returns the document of a run of an orchestration. Its status is that of all hosts, also of those that the caller may not see.
+// Context returns the document of a run of an orchestration. Its status is that of all hosts, also of those that the
+// caller may not see.
 func (v Viewer) Context(ro *model.RolloutRow) model.OrchestrationContext {
 	all := v.load(ro)
 	s, _ := v.visible(all)
@@ -53,9 +54,15 @@ func (v Viewer) context(all, s status, operations bool) model.OrchestrationConte
 	rollout := v.describe(all, s)
 	org := lookup.OrganizationName(v.State, s.OrgID)
 	doc := model.OrchestrationContext{
-		UUID: s.ID, Organization: org, Orchestration: s.Orchestration.Name, OrchestrationVersion: s.Orchestration.Version, CreatedBy: s.Actor,
-		Created: rollout.Created, Progress: progress(all.runState(), s.Created, time.Time{}), HostQueues: []model.HostQueue{},
-		Actions: slices.DeleteFunc(all.runVerbs(v.State), func(verb string) bool { return !v.may(all, verb) }),
+		UUID:                 s.ID,
+		Organization:         org,
+		Orchestration:        s.Orchestration.Name,
+		OrchestrationVersion: s.Orchestration.Version,
+		CreatedBy:            s.Actor,
+		Created:              rollout.Created,
+		Progress:             progress(all.runState(), s.Created, time.Time{}),
+		HostQueues:           []model.HostQueue{},
+		Actions:              slices.DeleteFunc(all.runVerbs(v.State), func(verb string) bool { return !v.may(all, verb) }),
 	}
 	doc.Reason = rollout.Reason
 	if !all.state().Open() {
@@ -72,7 +79,11 @@ func (v Viewer) context(all, s status, operations bool) model.OrchestrationConte
 		}
 		queue := model.HostQueue{
 			GroupedHost: model.GroupedHost{
-				Position: row.Turn.Position, Organization: org, Environment: h.Environment, Host: h.Host, CanonicalName: h.Environment + "/" + h.Host,
+				Position:      row.Turn.Position,
+				Organization:  org,
+				Environment:   h.Environment,
+				Host:          h.Host,
+				CanonicalName: h.Environment + "/" + h.Host,
 			},
 			Progress: progress(h.State, row.Started, row.Ended),
 		}
@@ -92,7 +103,12 @@ func (v Viewer) context(all, s status, operations bool) model.OrchestrationConte
 }
 
 func progress(now model.RolloutState, started, ended time.Time) model.Progress {
-	return model.Progress{State: now, Status: now.Status(), Started: model.FormatTime(started), Finished: model.FormatTime(ended)}
+	return model.Progress{
+		State:    now,
+		Status:   now.Status(),
+		Started:  model.FormatTime(started),
+		Finished: model.FormatTime(ended),
+	}
 }
 
 // operations returns all operations of a host, whose document is h.
@@ -104,7 +120,11 @@ func (v Viewer) operations(s status, row *model.RolloutHostRow, h model.RolloutH
 		} else if row.State == model.RolloutSkipped || row.State == model.RolloutCanceled {
 			result.State = row.State
 		}
-		doc := model.OperationProgress{Position: i, Title: op.Title, Progress: progress(result.State, result.Started, result.Ended)}
+		doc := model.OperationProgress{
+			Position: i,
+			Title:    op.Title,
+			Progress: progress(result.State, result.Started, result.Ended),
+		}
 		switch result.State {
 		case model.RolloutRunning:
 			doc.Reason = h.Reason
@@ -128,7 +148,9 @@ func (v Viewer) addTurn(doc *model.RolloutHost, s status, row *model.RolloutHost
 	for _, op := range row.Turn.Begun {
 		whole.Changes = append(whole.Changes, op.Changes...)
 	}
-	if slices.ContainsFunc(s.Orchestration.Operations, func(op model.RunOperation) bool { return op.Action != "" && !op.Executes() }) {
+	if slices.ContainsFunc(s.Orchestration.Operations, func(op model.RunOperation) bool {
+		return op.Action != "" && !op.Executes()
+	}) {
 		addPatching(v.State, doc, &whole)
 	}
 	doc.Changes = whole.Changes

@@ -33,8 +33,15 @@ type status struct {
 }
 
 func load(r state.Reader, ro *model.RolloutRow) status {
-	s := status{RolloutRow: ro, rows: state.List[model.RolloutHostRow](r, model.ObjectsOf(ro.Key())), planning: planning(r, ro), action: actionOf(ro)}
-	s.inVain = ro.Orchestration != nil && !slices.ContainsFunc(s.rows, func(row *model.RolloutHostRow) bool { return row.State != model.RolloutSkipped })
+	s := status{
+		RolloutRow: ro,
+		rows:       state.List[model.RolloutHostRow](r, model.ObjectsOf(ro.Key())),
+		planning:   planning(r, ro),
+		action:     actionOf(ro),
+	}
+	s.inVain = ro.Orchestration != nil && !slices.ContainsFunc(s.rows, func(row *model.RolloutHostRow) bool {
+		return row.State != model.RolloutSkipped
+	})
 	if halt := ro.HaltIn(r.Epoch()); halt != ro.Halt && s.state().Open() {
 		restored := *ro
 		restored.Halt = halt
@@ -123,8 +130,8 @@ func ListOpen(r state.Reader) (open []*model.RolloutRow) {
 	return open
 }
 
-// mayBeOpen returns the rollouts of an organization that are active, or have a host or a deferred plan that has not ended, the newest
-// first. It reads no other rollouts.
+// mayBeOpen returns the rollouts of an organization that are active, or have a host or a deferred plan that has not
+// ended, the newest first. It reads no other rollouts.
 func mayBeOpen(r state.Reader, orgID string) (rollouts []*model.RolloutRow) {
 	keys := state.Keys[model.RolloutRow](r, model.ActiveRolloutsOf(orgID))
 	for _, host := range state.Keys[model.RolloutHostRow](r, model.OpenRolloutHostsOf(orgID)) {
@@ -164,7 +171,8 @@ func (s status) verbs(r state.Reader) []string {
 	add(VerbPause, now == model.RolloutRunning && s.Halt == "")
 	add(VerbResume, now.Open() && !canceling && (s.Halt != "" || s.stalled(r)))
 	add(VerbCancel, now.Open() && !canceling)
-	add(VerbRetry, s.has(model.RolloutFailed) && s.ReplacedBy == "" && now != model.RolloutPaused && !canceling && (s.Orchestration == nil || s.Outcome == ""))
+	add(VerbRetry, s.has(model.RolloutFailed) && s.ReplacedBy == "" && now != model.RolloutPaused && !canceling &&
+		(s.Orchestration == nil || s.Outcome == ""))
 	add(VerbRevert, s.Outcome != model.RolloutReverted && ((s.Edit != nil && s.Edit.Undo != "") || s.action.reversible))
 	return verbs
 }
@@ -192,8 +200,9 @@ func (s status) check(r state.Reader, verb string) error {
 	return model.Errorf(model.Conflict, "cannot %s rollout %s: %s", verb, s.ID, why)
 }
 
-// Control pauses, resumes or cancels a rollout, or retries its failed hosts, and returns the new row. With a hostID, only that host is
-// retried. The Runner does the work on the hosts, whose progress does not conflict with the transaction. Error: Conflict.
+// Control pauses, resumes or cancels a rollout, or retries its failed hosts, and returns the new row. With a hostID,
+// only that host is retried. The Runner does the work on the hosts, whose progress does not conflict with the
+// transaction. Error: Conflict.
 func Control(tx *state.Tx, old *model.RolloutRow, verb, hostID string) (*model.RolloutRow, error) {
 	s := load(tx.Before(), old)
 	if err := s.check(tx.Before(), verb); err != nil {
@@ -256,7 +265,9 @@ func (v Viewer) Preview(ro *model.RolloutRow, verb, hostID string) model.Plan {
 		rows = s.in(model.RolloutPending)
 	case VerbRetry:
 		out.Description = "Retry: " + v.title(s)
-		rows = slices.DeleteFunc(s.in(model.RolloutFailed), func(row *model.RolloutHostRow) bool { return hostID != "" && row.HostID != hostID })
+		rows = slices.DeleteFunc(s.in(model.RolloutFailed), func(row *model.RolloutHostRow) bool {
+			return hostID != "" && row.HostID != hostID
+		})
 	}
 	for _, h := range v.hosts(s, rows) {
 		out.Selected = append(out.Selected, h.Environment+"/"+h.Host)
@@ -265,15 +276,22 @@ func (v Viewer) Preview(ro *model.RolloutRow, verb, hostID string) model.Plan {
 	return out
 }
 
-// Revert cancels the rest of a rollout, and begins one that restores the description before it on the hosts that it has reached. may
-// checks the caller's right to an action on a host. Results are as for Start. Errors: Conflict, Unavailable, and those of may.
-func (w World) Revert(tx *state.Tx, of *model.RolloutRow, waves model.Waves, may func(*model.HostRow, *model.HostAction) error) (ro *model.RolloutRow, found model.Plan, err error) {
+// Revert cancels the rest of a rollout, and begins one that restores the description before it on the hosts that it has
+// reached. may checks the caller's right to an action on a host. Results are as for Start. Errors: Conflict,
+// Unavailable, and those of may.
+func (w World) Revert(
+	tx *state.Tx,
+	of *model.RolloutRow,
+	waves model.Waves,
+	may func(*model.HostRow, *model.HostAction) error,
+) (ro *model.RolloutRow, found model.Plan, err error) {
 	s := load(tx.Before(), of)
 	if err := s.check(tx.Before(), VerbRevert); err != nil {
 		return nil, found, err
 	}
 	if s.planning || (of.Edit != nil && len(state.Keys[model.DeferredPlan](tx, model.DeferredPlansOf(of.OrgID))) > 0) {
-		return nil, found, model.Errorf(model.Unavailable, "a write is still being planned: pause rollout %s now, or try again in a moment", of.ID)
+		return nil, found, model.Errorf(model.Unavailable,
+			"a write is still being planned: pause rollout %s now, or try again in a moment", of.ID)
 	}
 	ro = orchestrate.NewRollout(tx, of.OrgID)
 	ro.Replaces = of.ID

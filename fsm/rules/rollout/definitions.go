@@ -11,7 +11,8 @@ import (
 	"github.com/muster-hq/muster/fsm/state"
 )
 
-// Action is the one definition of an action on a host. Rollouts, jobs, the routes for one host and the commands with -q follow from it.
+// Action is the one definition of an action on a host. Rollouts, jobs, the routes for one host and the commands with -q
+// follow from it.
 type Action struct {
 	model.ActionDefinition
 	Routes []Route
@@ -43,7 +44,8 @@ type Route struct {
 
 // Actions returns all actions.
 func Actions() []Action {
-	all := slices.Concat(editActions(), agentActions(), commandActions(), patchActions(), driftActions(), hostActions(), machineActions())
+	all := slices.Concat(editActions(), agentActions(), commandActions(), patchActions(),
+		driftActions(), hostActions(), machineActions())
 	for i := range all {
 		all[i].addVerb()
 	}
@@ -84,7 +86,8 @@ var actionsByName = sync.OnceValue(func() map[string]Action {
 func ActionNamed(name string) (Action, error) {
 	a, ok := actionsByName()[name]
 	if !ok {
-		return a, model.Errorf(model.Invalid, "action is %.40q: give one of %s", name, strings.Join(slices.Sorted(maps.Keys(actionsByName())), ", "))
+		return a, model.Errorf(model.Invalid, "action is %.40q: give one of %s",
+			name, strings.Join(slices.Sorted(maps.Keys(actionsByName())), ", "))
 	}
 	return a, nil
 }
@@ -131,33 +134,51 @@ func editActions() []Action {
 	return []Action{{
 		ActionDefinition: operate("install", "Install an application", application,
 			typed(model.ArgumentJSON, optional("settings", `like [{"key": "port", "value": 80}]`)), services),
-		Routes: []Route{{Name: "host.applications.create", Edit: true}},
-		title:  "Install {application}", run: (*target).install, reversible: true,
+		Routes:     []Route{{Name: "host.applications.create", Edit: true}},
+		title:      "Install {application}",
+		run:        (*target).install,
+		reversible: true,
 	}, {
 		ActionDefinition: operate("remove", "Uninstall an application", application,
 			typed(model.ArgumentBoolean, optional("purge", "also remove what was there before the application"))),
-		Routes: []Route{{Name: "host.applications.delete", Edit: true}},
-		title:  "Remove {application}", run: (*target).remove, reversible: true,
+		Routes:     []Route{{Name: "host.applications.delete", Edit: true}},
+		title:      "Remove {application}",
+		run:        (*target).remove,
+		reversible: true,
 	}, {
 		ActionDefinition: operate("configure", "Enable or disable the services of an application", application, services),
 		Routes:           []Route{{Name: "host.applications.update", Edit: true}},
-		title:            "Configure the services of {application}", run: (*target).configure, reversible: true,
+		title:            "Configure the services of {application}",
+		run:              (*target).configure,
+		reversible:       true,
 	}, {
-		ActionDefinition: operate("set", "Set a setting", key, typed(model.ArgumentJSON, required("value", "its value")), optional("application", ownerHelp)),
-		Routes:           []Route{{Name: "settings.bulk", Edit: true, Shared: true}},
-		title:            "Set {key}", run: (*target).set, reversible: true,
+		ActionDefinition: operate("set", "Set a setting", key, typed(model.ArgumentJSON, required("value", "its value")),
+			optional("application", ownerHelp)),
+		Routes:     []Route{{Name: "settings.bulk", Edit: true, Shared: true}},
+		title:      "Set {key}",
+		run:        (*target).set,
+		reversible: true,
 	}, {
 		ActionDefinition: operate("unset", "Delete a setting", key, optional("application", ownerHelp)),
 		Routes:           []Route{{Name: "settings.delete", Edit: true}},
-		title:            "Delete setting {key}", run: (*target).set, reversible: true,
+		title:            "Delete setting {key}",
+		run:              (*target).set,
+		reversible:       true,
 	}, {
-		ActionDefinition: operate("move", "Move the host to another environment", required("environment", "name of the environment")),
-		Routes:           []Route{{Name: "hosts.update", Edit: true, Shared: true}},
-		title:            "Move to {environment}", run: (*target).move, reversible: true,
+		ActionDefinition: operate("move", "Move the host to another environment",
+			required("environment", "name of the environment")),
+		Routes:     []Route{{Name: "hosts.update", Edit: true, Shared: true}},
+		title:      "Move to {environment}",
+		run:        (*target).move,
+		reversible: true,
 	}, {
-		ActionDefinition: operate("label", "Set or remove labels", typed(model.ArgumentJSON, required("labels", `like {"tier": "web", "old": null}`))),
-		Routes:           []Route{{Name: "hosts.update", Edit: true, Shared: true}},
-		title:            "Label {labels}", run: (*target).label, reversible: true, noAgent: true,
+		ActionDefinition: operate("label", "Set or remove labels",
+			typed(model.ArgumentJSON, required("labels", `like {"tier": "web", "old": null}`))),
+		Routes:     []Route{{Name: "hosts.update", Edit: true, Shared: true}},
+		title:      "Label {labels}",
+		run:        (*target).label,
+		reversible: true,
+		noAgent:    true,
 	}}
 }
 
@@ -166,28 +187,45 @@ func agentActions() []Action {
 	const services, packages = "host.applications.services.", "host.applications.packages."
 	application := required("application", applicationHelp)
 	return []Action{{
-		ActionDefinition: operate("reapply", "Apply the whole description again, or one resource", optional("resource", resourceHelp)),
-		Routes:           []Route{{Name: "host.compliance.rebuild", Job: model.JobRebuildHost}, {Name: "host.applications.files.update"}},
-		title:            "Reapply", run: (*target).reapply, machine: true,
+		ActionDefinition: operate("reapply", "Apply the whole description again, or one resource",
+			optional("resource", resourceHelp)),
+		Routes: []Route{
+			{Name: "host.compliance.rebuild", Job: model.JobRebuildHost},
+			{Name: "host.applications.files.update"},
+		},
+		title:   "Reapply",
+		run:     (*target).reapply,
+		machine: true,
 	}, {
 		ActionDefinition: operate("handler", "Run a handler", application, required("handler", "name of the handler")),
 		Routes:           []Route{{Name: "host.applications.handler.run", Job: model.JobRunHandler}},
-		title:            "Run handler {handler} of {application}", run: (*target).handler, machine: true,
+		title:            "Run handler {handler} of {application}",
+		run:              (*target).handler,
+		machine:          true,
 	}, {
-		ActionDefinition: operate("service", "Restart, update, enable or disable a service", application, required("name", "name of the service")),
+		ActionDefinition: operate("service", "Restart, update, enable or disable a service", application,
+			required("name", "name of the service")),
 		Routes: []Route{
 			{Name: services + "restart", Verb: "restart"}, {Name: services + "update", Verb: "update"},
 			{Name: services + "enable", Verb: "enable"}, {Name: services + "disable", Verb: "disable"},
 		},
-		title: "Service {name} of {application}: {verb}", run: (*target).service, machine: true,
+		title:   "Service {name} of {application}: {verb}",
+		run:     (*target).service,
+		machine: true,
 	}, {
-		ActionDefinition: operate("package", "Install or update a package", application, required("name", "name of the package"), optional("release", "its version")),
-		Routes:           []Route{{Name: packages + "install", Verb: "install"}, {Name: packages + "update", Verb: "update"}},
-		title:            "Package {name} of {application}: {verb}", run: (*target).installPackage, machine: true,
+		ActionDefinition: operate("package", "Install or update a package", application,
+			required("name", "name of the package"), optional("release", "its version")),
+		Routes:  []Route{{Name: packages + "install", Verb: "install"}, {Name: packages + "update", Verb: "update"}},
+		title:   "Package {name} of {application}: {verb}",
+		run:     (*target).installPackage,
+		machine: true,
 	}, {
-		ActionDefinition: operate("upgrade", "Upgrade the agent", optional("for", "length of the new agent's trial, from 1s to 1h; 2m by default")),
-		Routes:           []Route{{Name: "host.machine.upgrade_agent"}},
-		title:            "Upgrade the agent", run: (*target).upgrade, machine: true,
+		ActionDefinition: operate("upgrade", "Upgrade the agent",
+			optional("for", "length of the new agent's trial, from 1s to 1h; 2m by default")),
+		Routes:  []Route{{Name: "host.machine.upgrade_agent"}},
+		title:   "Upgrade the agent",
+		run:     (*target).upgrade,
+		machine: true,
 	}}
 }
 
@@ -198,39 +236,67 @@ func driftActions() []Action {
 	return []Action{{
 		ActionDefinition: operate("reapply-drift", "Reapply what has drifted", optional("resource", resourceHelp)),
 		Routes:           []Route{{Name: "host.drift.reapply"}, {Name: "host.drift.resource.reapply"}},
-		title:            "Reapply what has drifted", run: (*target).reapplyDrift, machine: true,
+		title:            "Reapply what has drifted",
+		run:              (*target).reapplyDrift,
+		machine:          true,
 	}, {
-		ActionDefinition: operate("waive", "Waive the drift of a resource", resource, required("reason", "why this drift is acceptable"),
+		ActionDefinition: operate("waive", "Waive the drift of a resource", resource,
+			required("reason", "why this drift is acceptable"),
 			optional("for", "length of the waiver, like 7d"), optional("until", "its last day, instead of a length"),
 			typed(model.ArgumentBoolean, optional("any", "also cover later changes of the resource"))),
-		Routes: []Route{{Name: "host.drift.waive", Body: true}},
-		title:  "Waive drift ({reason})", run: (*target).waive, absent: notDrifted, machine: true, noAgent: true, harmless: true,
+		Routes:   []Route{{Name: "host.drift.waive", Body: true}},
+		title:    "Waive drift ({reason})",
+		run:      (*target).waive,
+		absent:   notDrifted,
+		machine:  true,
+		noAgent:  true,
+		harmless: true,
 	}, {
 		ActionDefinition: operate("revoke", "Revoke a waiver", resource),
 		Routes:           []Route{{Name: "host.drift.revoke", Body: true}},
-		title:            "Revoke the waiver", run: (*target).revoke, absent: "the resource has no waiver", machine: true, noAgent: true, harmless: true,
+		title:            "Revoke the waiver",
+		run:              (*target).revoke,
+		absent:           "the resource has no waiver",
+		machine:          true,
+		noAgent:          true,
+		harmless:         true,
 	}, {
 		ActionDefinition: operate("ask", "Ask about the drift of a resource", resource, optional("to", "who should answer"),
 			optional("message", "the question"), optional("remind", "time between reminders")),
-		Routes: []Route{{Name: "host.drift.ask", Body: true}},
-		title:  "Ask about drift", run: (*target).ask, absent: notDrifted, machine: true, noAgent: true, harmless: true,
+		Routes:   []Route{{Name: "host.drift.ask", Body: true}},
+		title:    "Ask about drift",
+		run:      (*target).ask,
+		absent:   notDrifted,
+		machine:  true,
+		noAgent:  true,
+		harmless: true,
 	}}
 }
 
 // hostActions returns the actions that pause and delete hosts.
 func hostActions() []Action {
 	return []Action{{
-		ActionDefinition: operate("pause", "Begin a maintenance window", required("for", "its length, like 2h"), optional("reason", "what others read while their changes wait")),
-		Routes:           []Route{{Name: "hosts.pause", Body: true}},
-		title:            "Pause for {for}", run: (*target).pause, noAgent: true, harmless: true,
+		ActionDefinition: operate("pause", "Begin a maintenance window", required("for", "its length, like 2h"),
+			optional("reason", "what others read while their changes wait")),
+		Routes:   []Route{{Name: "hosts.pause", Body: true}},
+		title:    "Pause for {for}",
+		run:      (*target).pause,
+		noAgent:  true,
+		harmless: true,
 	}, {
 		ActionDefinition: operate("resume", "End the maintenance window"),
 		Routes:           []Route{{Name: "hosts.resume"}},
-		title:            "End the pause", run: onHost(orchestrate.ResumeHost), skip: (*target).notPaused, noAgent: true, harmless: true,
+		title:            "End the pause",
+		run:              onHost(orchestrate.ResumeHost),
+		skip:             (*target).notPaused,
+		noAgent:          true,
+		harmless:         true,
 	}, {
 		ActionDefinition: operate("delete", "Delete the host"),
 		Routes:           []Route{{Name: "hosts.delete", Job: model.JobDeleteHost, Edit: true}},
-		title:            "Delete the host", run: onHost(orchestrate.DeleteHost), noAgent: true,
+		title:            "Delete the host",
+		run:              onHost(orchestrate.DeleteHost),
+		noAgent:          true,
 	}}
 }
 
@@ -238,7 +304,14 @@ func hostActions() []Action {
 func machineActions() []Action {
 	const comodit = "host.instance."
 	plain := func(name, title string, route Route, f func(tx *state.Tx, orgID, hostID string) error) Action {
-		return Action{ActionDefinition: operate(name, title), Routes: []Route{route}, title: title, run: onHost(f), skip: (*target).noMachine, noAgent: true}
+		return Action{
+			ActionDefinition: operate(name, title),
+			Routes:           []Route{route},
+			title:            title,
+			run:              onHost(f),
+			skip:             (*target).noMachine,
+			noAgent:          true,
+		}
 	}
 	lock := func(name, title string, locked bool) Action {
 		a := plain(name, title, Route{Name: comodit + name}, func(tx *state.Tx, orgID, hostID string) error {
@@ -247,22 +320,34 @@ func machineActions() []Action {
 		a.harmless = true
 		return a
 	}
-	destroy := plain("destroy", "Destroy the machine", Route{Name: comodit + "delete", Job: model.JobDeleteInstance}, orchestrate.Destroy)
+	destroy := plain("destroy", "Destroy the machine",
+		Route{Name: comodit + "delete", Job: model.JobDeleteInstance}, orchestrate.Destroy)
 	destroy.driver = true
 	return []Action{
 		{
 			ActionDefinition: operate("provision", "Create a machine for the host"),
 			Routes:           []Route{{Name: comodit + "set", Job: model.JobProvisionHost}},
-			title:            "Provision", run: (*target).provision, skip: (*target).provisioned, noAgent: true, driver: true,
+			title:            "Provision",
+			run:              (*target).provision,
+			skip:             (*target).provisioned,
+			noAgent:          true,
+			driver:           true,
 		},
 		{
 			ActionDefinition: operate("power", "Change the power of the machine"),
 			Routes: []Route{
-				{Name: comodit + "start", Verb: "start", Job: model.JobStartHost}, {Name: comodit + "stop", Verb: "stop", Job: model.JobStopHost},
+				{Name: comodit + "start", Verb: "start", Job: model.JobStartHost},
+				{Name: comodit + "stop", Verb: "stop", Job: model.JobStopHost},
 				{Name: comodit + "off", Verb: "off", Job: model.JobOffHost}, {Name: "host.machine.reboot", Verb: "reboot"},
-				{Name: comodit + "pause", Verb: "pause", Job: model.JobPauseHost}, {Name: comodit + "resume", Verb: "resume", Job: model.JobResumeHost},
+				{Name: comodit + "pause", Verb: "pause", Job: model.JobPauseHost},
+				{Name: comodit + "resume", Verb: "resume", Job: model.JobResumeHost},
 			},
-			title: "Power: {verb}", run: (*target).power, skip: (*target).hasPower, machine: true, noAgent: true, driver: true,
+			title:   "Power: {verb}",
+			run:     (*target).power,
+			skip:    (*target).hasPower,
+			machine: true,
+			noAgent: true,
+			driver:  true,
 		},
 		destroy,
 		plain("forget", "Forget the machine", Route{Name: comodit + "forget"}, orchestrate.DeleteInstance),

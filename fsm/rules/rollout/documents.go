@@ -21,7 +21,8 @@ const allSkipped = "all its hosts were skipped"
 type Viewer struct {
 	State state.Reader
 	OrgID string
-	// MayRead and MayOperate report the caller's rights at a host, an environment (without hostID) or the organization (without both).
+	// MayRead and MayOperate report the caller's rights at a host, an environment (without hostID) or the organization
+	// (without both).
 	MayRead, MayOperate func(envID, hostID string) bool
 	MayExecute          func(envID, hostID string) bool // the right to run commands, and to see their output
 	Uniform             bool                            // the rights are the same everywhere in the organization
@@ -36,7 +37,8 @@ func (v Viewer) Get(id string) (*model.RolloutRow, error) {
 			return ro, nil
 		}
 	}
-	return nil, model.Errorf(model.NotFound, "there is no such rollout: use an id from muster rollout list, or the header X-Muster-Rollout of a write")
+	return nil, model.Errorf(model.NotFound,
+		"there is no such rollout: use an id from muster rollout list, or the header X-Muster-Rollout of a write")
 }
 
 // CountActive counts by state the visible rollouts for which the leader has work. Plain writes are not among them.
@@ -95,8 +97,8 @@ func (v Viewer) visible(s status) (status, bool) {
 	return s, len(s.rows) > 0 || (unknown && v.MayRead(s.Cause.EnvID, s.Cause.HostID))
 }
 
-// May reports whether the caller has the right to a verb: it may make the same edit, or change all the hosts. Only the first allows
-// reverting an edit.
+// May reports whether the caller has the right to a verb: it may make the same edit, or change all the hosts. Only the
+// first allows reverting an edit.
 func (v Viewer) May(ro *model.RolloutRow, verb string) bool { return v.may(v.load(ro), verb) }
 
 func (v Viewer) may(s status, verb string) bool {
@@ -126,9 +128,17 @@ func (v Viewer) Describe(ro *model.RolloutRow) model.Rollout {
 // describe returns the document of a rollout. s has the hosts of all that the caller may read.
 func (v Viewer) describe(all, s status) model.Rollout {
 	doc := model.Rollout{
-		ID: s.ID, Description: v.title(s), Actor: s.Actor, Created: model.FormatTime(s.Created), State: s.state(), Planning: s.planning,
-		Hosts: len(s.rows), Waves: s.Waves, Wave: s.Wave, ReplacedBy: s.ReplacedBy,
-		Actions: slices.DeleteFunc(all.verbs(v.State), func(verb string) bool { return !v.may(all, verb) }),
+		ID:          s.ID,
+		Description: v.title(s),
+		Actor:       s.Actor,
+		Created:     model.FormatTime(s.Created),
+		State:       s.state(),
+		Planning:    s.planning,
+		Hosts:       len(s.rows),
+		Waves:       s.Waves,
+		Wave:        s.Wave,
+		ReplacedBy:  s.ReplacedBy,
+		Actions:     slices.DeleteFunc(all.verbs(v.State), func(verb string) bool { return !v.may(all, verb) }),
 	}
 	if v.MayRead(s.Cause.EnvID, s.Cause.HostID) {
 		doc.Request = s.Cause.Request
@@ -157,8 +167,12 @@ func (v Viewer) describe(all, s status) model.Rollout {
 		}
 	}
 	doc.Counts = model.RolloutCounts{
-		Pending: count[model.RolloutPending], Running: count[model.RolloutRunning], Succeeded: count[model.RolloutSucceeded],
-		Failed: count[model.RolloutFailed], Canceled: count[model.RolloutCanceled], Skipped: count[model.RolloutSkipped],
+		Pending:   count[model.RolloutPending],
+		Running:   count[model.RolloutRunning],
+		Succeeded: count[model.RolloutSucceeded],
+		Failed:    count[model.RolloutFailed],
+		Canceled:  count[model.RolloutCanceled],
+		Skipped:   count[model.RolloutSkipped],
 	}
 	switch {
 	case !doc.State.Open():
@@ -172,7 +186,8 @@ func (v Viewer) describe(all, s status) model.Rollout {
 		doc.Reason = runWaits(s.RolloutRow)
 	case s.Halt == model.RolloutCanceled || s.Outcome == model.RolloutCanceled:
 		doc.Reason = "canceled: hosts that have begun finish first"
-	case doc.State == model.RolloutStopped && s.Wave > 0 && !all.has(model.RolloutFailed) && !strings.HasPrefix(s.Reason, differsFromPlan):
+	case doc.State == model.RolloutStopped && s.Wave > 0 && !all.has(model.RolloutFailed) &&
+		!strings.HasPrefix(s.Reason, differsFromPlan):
 		doc.Reason = "its failed hosts are repaired: resume it"
 	case doc.State == model.RolloutStopped || doc.State == model.RolloutPaused:
 		doc.Reason = s.Reason
@@ -220,7 +235,8 @@ type Filter struct {
 	Since, Until time.Time
 }
 
-// List returns up to limit rollouts after a position, the newest first. last is the position of the last one if there are more.
+// List returns up to limit rollouts after a position, the newest first. last is the position of the last one if there
+// are more.
 func (v Viewer) List(f Filter, after string, limit int) (docs []model.Rollout, last string) {
 	rollouts := newest(v.State, v.OrgID, after)
 	if f.State == StateOpen || (f.State != "" && f.State.Open()) {
@@ -230,7 +246,8 @@ func (v Viewer) List(f Filter, after string, limit int) (docs []model.Rollout, l
 		if ro.Created.Before(f.Since) {
 			break
 		}
-		if (!f.Until.IsZero() && !ro.Created.Before(f.Until)) || (f.Actor != "" && ro.Actor != f.Actor) || (after != "" && ro.Position() <= after) {
+		if (!f.Until.IsZero() && !ro.Created.Before(f.Until)) || (f.Actor != "" && ro.Actor != f.Actor) ||
+			(after != "" && ro.Position() <= after) {
 			continue
 		}
 		all := v.load(ro)
@@ -251,7 +268,9 @@ func (v Viewer) List(f Filter, after string, limit int) (docs []model.Rollout, l
 }
 
 func newestFirst(rollouts []*model.RolloutRow) []*model.RolloutRow {
-	slices.SortFunc(rollouts, func(a, b *model.RolloutRow) int { return cmp.Or(b.Created.Compare(a.Created), cmp.Compare(b.ID, a.ID)) })
+	slices.SortFunc(rollouts, func(a, b *model.RolloutRow) int {
+		return cmp.Or(b.Created.Compare(a.Created), cmp.Compare(b.ID, a.ID))
+	})
 	return rollouts
 }
 
@@ -268,7 +287,8 @@ func (v Viewer) hosts(s status, rows []*model.RolloutHostRow) (docs []model.Roll
 		if s.stateOf(row) == model.RolloutPending && s.Halt == "" {
 			doc.Reason = cmp.Or(gates.waits(row), doc.Reason)
 		}
-		if s.action.Name == "patch" || s.action.Name == "reboot" || (s.Action == nil && len(s.rows) == 1) { // the routes for one host store no action
+		// The routes for one host store no action.
+		if s.action.Name == "patch" || s.action.Name == "reboot" || (s.Action == nil && len(s.rows) == 1) {
 			addPatching(v.State, &doc, row)
 		}
 		docs = append(docs, doc)
@@ -282,8 +302,15 @@ func (v Viewer) hosts(s status, rows []*model.RolloutHostRow) (docs []model.Roll
 func (v Viewer) host(s status, row *model.RolloutHostRow) model.RolloutHost {
 	envID, name := v.placeOf(row)
 	doc := model.RolloutHost{
-		UUID: row.HostID, Environment: environmentName(v.State, envID), Host: name, State: v.shownState(s, row), Wave: row.Wave,
-		Started: model.FormatTime(row.Started), Ended: model.FormatTime(row.Ended), Changes: append([]int{}, row.Changes...), Check: row.Check,
+		UUID:        row.HostID,
+		Environment: environmentName(v.State, envID),
+		Host:        name,
+		State:       v.shownState(s, row),
+		Wave:        row.Wave,
+		Started:     model.FormatTime(row.Started),
+		Ended:       model.FormatTime(row.Ended),
+		Changes:     append([]int{}, row.Changes...),
+		Check:       row.Check,
 	}
 	switch e, awaits := agents.ExecutionOf(v.State, row, row.Awaits); {
 	case awaits && row.State == model.RolloutRunning:
@@ -311,7 +338,9 @@ func (v Viewer) host(s status, row *model.RolloutHostRow) model.RolloutHost {
 }
 
 // findStep sets the step of a host to its first task with a status, and returns it with its change, or nil.
-func (v Viewer) findStep(doc *model.RolloutHost, row *model.RolloutHostRow, want model.TaskStatus) (*model.Change, model.Task) {
+func (v Viewer) findStep(
+	doc *model.RolloutHost, row *model.RolloutHostRow, want model.TaskStatus,
+) (*model.Change, model.Task) {
 	for _, c := range agents.ChangesOf(v.State, row) {
 		tasks := agents.VisibleTasks(lookup.WithTasks(v.State, c), v.See)
 		if i := slices.IndexFunc(tasks, func(t model.Task) bool { return t.Status == want }); i >= 0 {
@@ -344,14 +373,20 @@ func (v Viewer) Progress(ro *model.RolloutRow) model.RolloutProgress {
 		shared[h.Error]++
 		if len(p.Failures) < maxFailures {
 			p.Failures = append(p.Failures, model.RolloutFailure{
-				Environment: h.Environment, Host: h.Host, OrderNum: firstChange(h), Description: cmp.Or(h.Step, p.Description), Error: h.Error,
+				Environment: h.Environment,
+				Host:        h.Host,
+				OrderNum:    firstChange(h),
+				Description: cmp.Or(h.Step, p.Description),
+				Error:       h.Error,
 			})
 		}
 	}
 	for text, n := range shared {
 		p.Errors = append(p.Errors, model.RolloutError{Error: text, Hosts: n})
 	}
-	slices.SortFunc(p.Errors, func(a, b model.RolloutError) int { return cmp.Or(b.Hosts-a.Hosts, cmp.Compare(a.Error, b.Error)) })
+	slices.SortFunc(p.Errors, func(a, b model.RolloutError) int {
+		return cmp.Or(b.Hosts-a.Hosts, cmp.Compare(a.Error, b.Error))
+	})
 	p.Errors = p.Errors[:min(len(p.Errors), maxFailures)]
 	waiting := s.in(model.RolloutRunning)
 	if len(waiting) == 0 {
@@ -361,7 +396,12 @@ func (v Viewer) Progress(ro *model.RolloutRow) model.RolloutProgress {
 		waiting = s.in(model.RolloutPending)
 	}
 	for _, h := range v.hosts(s, waiting[:min(len(waiting), maxWaits)]) {
-		p.Waiting = append(p.Waiting, model.RolloutWait{Environment: h.Environment, Host: h.Host, OrderNum: firstChange(h), Waiting: cmp.Or(h.Reason, "its driver is at work")})
+		p.Waiting = append(p.Waiting, model.RolloutWait{
+			Environment: h.Environment,
+			Host:        h.Host,
+			OrderNum:    firstChange(h),
+			Waiting:     cmp.Or(h.Reason, "its driver is at work"),
+		})
 	}
 	return p
 }

@@ -17,13 +17,20 @@ const ActionCommand = "command"
 
 func commandActions() []Action {
 	def := operate(ActionCommand, "Run a command or a script once",
-		typed(model.ArgumentJSON, optional("argv", `the program and its arguments, like ["df", "-h"], or the arguments of the script`)),
+		typed(model.ArgumentJSON,
+			optional("argv", `the program and its arguments, like ["df", "-h"], or the arguments of the script`)),
 		optional("script", "a program that begins with #!"), optional("as", "the account that runs it"),
-		optional("limit", "how long it may run; 30m by default"), optional("expires", "how long offline hosts may join; 10m by default"))
+		optional("limit", "how long it may run; 30m by default"),
+		optional("expires", "how long offline hosts may join; 10m by default"))
 	def.Right = model.RightExecute
 	return []Action{{
-		ActionDefinition: def, Routes: []Route{{Name: "hosts.run", Edit: true}},
-		title: "Run {program}", run: (*target).mayRunCommand, skip: (*target).paused, execution: commandExecution, machine: true,
+		ActionDefinition: def,
+		Routes:           []Route{{Name: "hosts.run", Edit: true}},
+		title:            "Run {program}",
+		run:              (*target).mayRunCommand,
+		skip:             (*target).paused,
+		execution:        commandExecution,
+		machine:          true,
 	}}
 }
 
@@ -34,7 +41,8 @@ func (t *target) paused() string {
 	return ""
 }
 
-// mayRunCommand predicts the refusal of the agent for a dry run. Otherwise the agent decides, since the facts may be old.
+// mayRunCommand predicts the refusal of the agent for a dry run. Otherwise the agent decides, since the facts may be
+// old.
 func (t *target) mayRunCommand() error {
 	if !t.tx.IsDryRun() {
 		return nil
@@ -48,8 +56,14 @@ func (t *target) mayRunCommand() error {
 func commandExecution(a *model.HostAction) model.ExecutionSpec {
 	limit, expires, _ := a.Times() // it was validated
 	return model.ExecutionSpec{
-		Name: ActionCommand, Kind: model.ExecuteCommand, Payload: model.ToJSON(model.CommandPayload{Argv: a.Argv, As: a.As}), Content: a.Script,
-		Limit: limit, Expires: expires, BeginsTurn: true, EndsTurn: true,
+		Name:       ActionCommand,
+		Kind:       model.ExecuteCommand,
+		Payload:    model.ToJSON(model.CommandPayload{Argv: a.Argv, As: a.As}),
+		Content:    a.Script,
+		Limit:      limit,
+		Expires:    expires,
+		BeginsTurn: true,
+		EndsTurn:   true,
 	}
 }
 
@@ -68,7 +82,8 @@ func (a Action) executes() bool { return a.execution != nil }
 func (w World) execute(tx *state.Tx, ro *model.RolloutRow, row *model.RolloutHostRow) error {
 	deleteExecution(tx, ro, row)
 	if moved(tx, row) {
-		return agents.EndRolloutHost(tx, row, model.RolloutCanceled, "it has moved to another environment since it was selected")
+		return agents.EndRolloutHost(tx, row, model.RolloutCanceled,
+			"it has moved to another environment since it was selected")
 	}
 	_, err := w.carryOut(tx, ro, row.HostID)
 	if isSkip(err) {
@@ -117,7 +132,8 @@ func (s status) restoredExecutions(r state.Reader) bool {
 	return s.action.executes() && s.Epoch < r.Epoch() && s.state().Open()
 }
 
-// nextAfterRestore ends the hosts that had not begun in the snapshot, since they may have run later. Only a retry runs them.
+// nextAfterRestore ends the hosts that had not begun in the snapshot, since they may have run later. Only a retry runs
+// them.
 func (s status) nextAfterRestore(r state.Reader) step {
 	ro := *s.RolloutRow
 	rows := s.in(model.RolloutPending)
@@ -126,7 +142,11 @@ func (s status) nextAfterRestore(r state.Reader) step {
 		ro.Halt = ""
 		ro.Reason = ""
 	}
-	return step{rollout: &ro, rows: rows, each: giveUp(func(*model.RolloutHostRow) string { return agents.RestoredFailure })}
+	return step{
+		rollout: &ro,
+		rows:    rows,
+		each:    giveUp(func(*model.RolloutHostRow) string { return agents.RestoredFailure }),
+	}
 }
 
 // giveUp returns a function that fails a host without running anything.
@@ -137,7 +157,8 @@ func giveUp(why func(*model.RolloutHostRow) string) func(*state.Tx, *model.Rollo
 	}
 }
 
-// nextExecutions decides the next step of an action that executes. Once only hosts remain that cannot begin, they have a limited time.
+// nextExecutions decides the next step of an action that executes. Once only hosts remain that cannot begin, they have
+// a limited time.
 func (w World) nextExecutions(r state.Reader, s status) step {
 	ro := *s.RolloutRow
 	pending := s.in(model.RolloutPending)
@@ -152,12 +173,16 @@ func (w World) nextExecutions(r state.Reader, s status) step {
 		ro.Expires = lookup.LimitStart(r, ro.OrgID, ro.Expires.Add(-limit)).Add(limit)
 	}
 	if !ro.Expires.IsZero() && !r.Now().Before(ro.Expires) {
-		return step{rollout: &ro, rows: pending, each: giveUp(func(row *model.RolloutHostRow) string {
-			if why := s.waitsFor(r, row); why != "" {
-				return "not run: " + why
-			}
-			return "not run: it joined too late"
-		})}
+		return step{
+			rollout: &ro,
+			rows:    pending,
+			each: giveUp(func(row *model.RolloutHostRow) string {
+				if why := s.waitsFor(r, row); why != "" {
+					return "not run: " + why
+				}
+				return "not run: it joined too late"
+			}),
+		}
 	}
 	ready := slices.DeleteFunc(pending, func(row *model.RolloutHostRow) bool { return s.waitsFor(r, row) != "" })
 	var next step
@@ -176,7 +201,8 @@ func (w World) nextExecutions(r state.Reader, s status) step {
 	return step{at: ro.Expires}
 }
 
-// Kill cancels a rollout like Control, also if it is being canceled already, and kills its running executions. Error: Conflict.
+// Kill cancels a rollout like Control, also if it is being canceled already, and kills its running executions. Error:
+// Conflict.
 func Kill(tx *state.Tx, old *model.RolloutRow) (*model.RolloutRow, error) {
 	ro := *old
 	if s := load(tx.Before(), old); s.Halt != model.RolloutCanceled || !s.state().Open() {

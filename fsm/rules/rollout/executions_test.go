@@ -18,7 +18,8 @@ const runTrue = `"action": "command", "argv": ["true"]`
 func executionOn(s *rulestest.Site, id, host string) *model.ExecutionRow {
 	s.T.Helper()
 	s.Lead()
-	e, ok := state.Get[model.ExecutionRow](s.DB.Local(), model.ExecutionKey(model.RolloutKey(s.Org, id), s.IDs[host], rollout.ActionCommand))
+	e, ok := state.Get[model.ExecutionRow](s.DB.Local(),
+		model.ExecutionKey(model.RolloutKey(s.Org, id), s.IDs[host], rollout.ActionCommand))
 	if !ok {
 		s.T.Fatalf("%s has no execution", host)
 	}
@@ -28,7 +29,10 @@ func executionOn(s *rulestest.Site, id, host string) *model.ExecutionRow {
 func expectGrant(s *rulestest.Site, agent string, e *model.ExecutionRow, token string, want bool) {
 	s.T.Helper()
 	var got *model.ExecutionRow
-	s.Do(func(tx *state.Tx) (err error) { got, err = agents.ClaimExecution(tx, agent, e.ID, token); return err })
+	s.Do(func(tx *state.Tx) (err error) {
+		got, err = agents.ClaimExecution(tx, agent, e.ID, token)
+		return err
+	})
 	if (got != nil) != want {
 		s.T.Fatalf("the claim of %s with %q got %+v", agent, token, got)
 	}
@@ -38,7 +42,11 @@ func finish(s *rulestest.Site, e *model.ExecutionRow, output string, room int64)
 	s.T.Helper()
 	expectGrant(s, e.AgentID, e, "token", true)
 	s.Do(func(tx *state.Tx) error {
-		return agents.RecordOutcomes(tx, []agents.ExecutionOutcome{{AgentID: e.AgentID, ID: e.ID, Output: agents.CleanOutput(tx, e.HostID, output)}}, room)
+		return agents.RecordOutcomes(tx, []agents.ExecutionOutcome{{
+			AgentID: e.AgentID,
+			ID:      e.ID,
+			Output:  agents.CleanOutput(tx, e.HostID, output),
+		}}, room)
 	})
 }
 
@@ -182,9 +190,15 @@ func TestInvalidCommandsAreRefused(t *testing.T) {
 	t.Parallel()
 	s := rulestest.NewSite(t, 1)
 	for fields, want := range map[string]string{
-		`"argv": []`: "argv is missing", `"script": "echo"`: "#!", `"argv": ["a\u0000"]`: "zero byte", `"argv": ["a"], "as": "-u"`: "account",
-		`"argv": ["a"], "limit": "0s"`: "1s to 7d", `"argv": ["a"], "expires": "8d"`: "1s to 7d", `"argv": ["a"], "key": "k"`: "no argument",
-		`"script": "#!` + strings.Repeat("x", model.MaxScript) + `"`: "at most", `"argv": ["` + strings.Repeat("x", 40<<10) + `"]`: "send a script",
+		`"argv": []`:                     "argv is missing",
+		`"script": "echo"`:               "#!",
+		`"argv": ["a\u0000"]`:            "zero byte",
+		`"argv": ["a"], "as": "-u"`:      "account",
+		`"argv": ["a"], "limit": "0s"`:   "1s to 7d",
+		`"argv": ["a"], "expires": "8d"`: "1s to 7d",
+		`"argv": ["a"], "key": "k"`:      "no argument",
+		`"script": "#!` + strings.Repeat("x", model.MaxScript) + `"`: "at most",
+		`"argv": ["` + strings.Repeat("x", 40<<10) + `"]`:            "send a script",
 	} {
 		s.Refused(model.Invalid, want, func(tx *state.Tx) error {
 			_, _, err := s.Start(tx, waves{}, `"action": "command", `+fields)

@@ -35,7 +35,8 @@ func newPacer(r state.Reader, ro *model.RolloutRow) pacer {
 	return p
 }
 
-// pacerIn returns the pacer for the turns that a transaction begins. It conflicts with others that take or free a place.
+// pacerIn returns the pacer for the turns that a transaction begins. It conflicts with others that take or free a
+// place.
 func pacerIn(tx *state.Tx, ro *model.RolloutRow) pacer {
 	type key struct{ rollout string }
 	return state.Cached(tx, key{ro.Key()}, func() pacer {
@@ -46,13 +47,16 @@ func pacerIn(tx *state.Tx, ro *model.RolloutRow) pacer {
 	})
 }
 
-// placesOf returns the places that a host needs one of, or nil. A host that an emergency waits for needs none for the changes before it.
+// placesOf returns the places that a host needs one of, or nil. A host that an emergency waits for needs none for the
+// changes before it.
 func (p pacer) placesOf(row *model.RolloutHostRow) *gate.Places {
 	if len(p.gates) == 0 {
 		return nil
 	}
 	h, ok := state.Get[model.HostRow](p.r, row.HostID)
-	if !ok || !p.gates[h.EnvID()].Paces() || slices.ContainsFunc(p.urgent, func(key string) bool { return waitsBehind(p.r, key, row) }) {
+	if !ok || !p.gates[h.EnvID()].Paces() || slices.ContainsFunc(p.urgent, func(key string) bool {
+		return waitsBehind(p.r, key, row)
+	}) {
 		return nil
 	}
 	if p.places[h.EnvID()] == nil {
@@ -64,7 +68,8 @@ func (p pacer) placesOf(row *model.RolloutHostRow) *gate.Places {
 // waitsBehind reports whether the rollout with a key still has to change a host, and cannot before the changes of row.
 func waitsBehind(r state.Reader, key string, row *model.RolloutHostRow) bool {
 	later, ok := state.Get[model.RolloutHostRow](r, model.RolloutHostKey(key, row.HostID))
-	return ok && later.State.Open() && len(row.Changes) > 0 && (len(later.Changes) == 0 || row.Changes[0] < later.Changes[0])
+	return ok && later.State.Open() && len(row.Changes) > 0 &&
+		(len(later.Changes) == 0 || row.Changes[0] < later.Changes[0])
 }
 
 // waits returns why a gate holds a host back, or "".
@@ -84,8 +89,8 @@ func (p pacer) take(row *model.RolloutHostRow) bool {
 	return p.otherHostWaits() == "" && (places == nil || places.Take(row.HostID, p.ro.Clearance.AnyTime) == "")
 }
 
-// otherHostWaits returns why a host that runs commands in the turns of an orchestration is outside its window, or "". It takes no place under
-// a cap, which would leave none for the hosts that it serves.
+// otherHostWaits returns why a host that runs commands in the turns of an orchestration is outside its window, or "".
+// It takes no place under a cap, which would leave none for the hosts that it serves.
 func (p pacer) otherHostWaits() string {
 	for _, id := range p.ro.Orchestration.OtherHosts() {
 		h, ok := state.Get[model.HostRow](p.r, id)
@@ -106,20 +111,23 @@ func (s status) admitted(r state.Reader, rows []*model.RolloutHostRow) []*model.
 	return slices.DeleteFunc(slices.Clone(rows), func(row *model.RolloutHostRow) bool { return !p.take(row) })
 }
 
-// editsDescription reports whether the action of a rollout can change other hosts through links, or take a host out of its gates.
+// editsDescription reports whether the action of a rollout can change other hosts through links, or take a host out of
+// its gates.
 func editsDescription(ro *model.RolloutRow) bool {
 	return actionOf(ro).reversible || ro.Action.Action == actionRevert || ro.Action.Action == "delete"
 }
 
-// changesNoMachine reports whether no gate applies to a rollout with some waves. A check is a command, whatever the action is.
+// changesNoMachine reports whether no gate applies to a rollout with some waves. A check is a command, whatever the
+// action is.
 func changesNoMachine(ro *model.RolloutRow, waves model.Waves) bool {
 	return actionOf(ro).harmless && waves.Check == ""
 }
 
-// declareRest makes the gates count the hosts that remain when a rollout goes on. Otherwise a person could collect paused rollouts, and
-// release them together.
+// declareRest makes the gates count the hosts that remain when a rollout goes on. Otherwise a person could collect
+// paused rollouts, and release them together.
 func (s status) declareRest(tx *state.Tx) error {
-	if c := s.Clearance; c.Approved || c.Emergency || c.AnyTime || changesNoMachine(s.RolloutRow, s.Waves) || len(orchestrate.GatesOf(tx, s.OrgID)) == 0 {
+	if c := s.Clearance; c.Approved || c.Emergency || c.AnyTime || changesNoMachine(s.RolloutRow, s.Waves) ||
+		len(orchestrate.GatesOf(tx, s.OrgID)) == 0 {
 		return nil
 	}
 	ids, err := awaitingTurn(tx.Before(), s.RolloutRow)
@@ -132,13 +140,15 @@ func (s status) declareRest(tx *state.Tx) error {
 	return err
 }
 
-// prepareGates shows the gates what a new rollout of an action will do. It carries an edit out on its first hosts; carryOutGated covers the others.
+// prepareGates shows the gates what a new rollout of an action will do. It carries an edit out on its first hosts;
+// carryOutGated covers the others.
 func (w World) prepareGates(tx *state.Tx, ro *model.RolloutRow, ids []string, waves model.Waves) error {
 	if changesNoMachine(ro, waves) {
 		gate.Exempt(tx, ro)
 		return nil
 	}
-	if err := orchestrate.MarkPaced(tx, ro, ids, nil); err != nil || !editsDescription(ro) || len(orchestrate.GatesOf(tx, ro.OrgID)) == 0 {
+	if err := orchestrate.MarkPaced(tx, ro, ids, nil); err != nil || !editsDescription(ro) ||
+		len(orchestrate.GatesOf(tx, ro.OrgID)) == 0 {
 		return err
 	}
 	trial := state.DryRun(tx.Before(), tx.Actor())

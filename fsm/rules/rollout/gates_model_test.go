@@ -35,7 +35,12 @@ type gating struct {
 // withGates returns a sequence with moves of gates between those of another.
 func withGates(seed uint64, moves []move) (all []move) {
 	random := rand.New(rand.NewPCG(seed, 1))
-	ops := []*operation{{run: (*fleet).setGates}, {run: (*fleet).passHalfDay}, {run: (*fleet).approve}, {run: (*fleet).approve}}
+	ops := []*operation{
+		{run: (*fleet).setGates},
+		{run: (*fleet).passHalfDay},
+		{run: (*fleet).approve},
+		{run: (*fleet).approve},
+	}
 	for i, m := range moves {
 		if i == 0 {
 			all = append(all, move{op: ops[0], number: random.IntN(1000)})
@@ -58,7 +63,9 @@ func (f *fleet) setGates(m move) error {
 		f.gating.counted = nil
 	}
 	g := model.Gates{
-		ApprovalAbove: []*int{nil, new(0), new(2)}[m.number%3], MaxHosts: []string{"", "1", "25%"}[m.number/3%3], Windows: [][]string{nil, {morning}}[m.number/9%2],
+		ApprovalAbove: []*int{nil, new(0), new(2)}[m.number%3],
+		MaxHosts:      []string{"", "1", "25%"}[m.number/3%3],
+		Windows:       [][]string{nil, {morning}}[m.number/9%2],
 	}
 	f.logf("the gates are: %s", g)
 	return f.Try(func(tx *state.Tx) error {
@@ -108,7 +115,8 @@ func (f *fleet) throughGates(write rulestest.Write) rulestest.Write {
 	}
 }
 
-// checkApproval counts the machines whose description an accepted request has changed, or that its rollout has selected.
+// checkApproval counts the machines whose description an accepted request has changed, or that its rollout has
+// selected.
 func (f *fleet) checkApproval(before map[string][]string, rolloutID string) error {
 	limit := f.gates().ApprovalAbove
 	if limit == nil || f.gating.approved {
@@ -118,7 +126,8 @@ func (f *fleet) checkApproval(before map[string][]string, rolloutID string) erro
 	ro, begun := state.Get[model.RolloutRow](f.DB.Local(), model.RolloutKey(f.Org, rolloutID))
 	reverts := begun && ro.Reverts // on a host that the edit has not reached, it only cancels
 	for _, host := range f.Names {
-		if !reverts && !slices.Equal(slices.Sorted(slices.Values(before[host])), slices.Sorted(slices.Values(valuesOf(f.description(host))))) {
+		if !reverts && !slices.Equal(slices.Sorted(slices.Values(before[host])),
+			slices.Sorted(slices.Values(valuesOf(f.description(host))))) {
 			changed[host] = true
 		}
 	}
@@ -135,7 +144,8 @@ func (f *fleet) checkApproval(before map[string][]string, rolloutID string) erro
 	maps.Copy(changed, f.gating.counted)
 	f.gating.counted = changed
 	if len(changed) > *limit {
-		return fmt.Errorf("%v are changed without approval, but the gate allows %d", slices.Sorted(maps.Keys(changed)), *limit)
+		return fmt.Errorf("%v are changed without approval, but the gate allows %d",
+			slices.Sorted(maps.Keys(changed)), *limit)
 	}
 	return nil
 }
@@ -147,7 +157,8 @@ func (f *fleet) checkBeginnings() error {
 	old := f.gating.busy
 	f.gating.busy = map[string]bool{}
 	for _, host := range f.Names {
-		if slices.ContainsFunc(state.List[model.Change](view, model.OpenChangesOf(f.IDs[host])), func(c *model.Change) bool { return !c.Held }) {
+		if slices.ContainsFunc(state.List[model.Change](view, model.OpenChangesOf(f.IDs[host])),
+			func(c *model.Change) bool { return !c.Held }) {
 			f.gating.busy[host] = true
 		}
 	}

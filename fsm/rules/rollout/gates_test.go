@@ -40,7 +40,8 @@ func TestCapHoldsAcrossRollouts(t *testing.T) {
 	}
 	s.Settle()
 	s.ExpectWaves(2, 2)
-	s.Expect(s.Act(model.Waves{Batch: "3"}, `"action": "reapply"`), model.RolloutSucceeded, model.RolloutCounts{Succeeded: 8})
+	s.Expect(s.Act(model.Waves{Batch: "3"}, `"action": "reapply"`),
+		model.RolloutSucceeded, model.RolloutCounts{Succeeded: 8})
 	s.ExpectWaves(2, 2, 2, 2)
 }
 
@@ -89,7 +90,10 @@ func TestTurnFailsIfItReachesAGateThatTheRequestDidNot(t *testing.T) {
 	s.Do(func(tx *state.Tx) error {
 		open, err := orchestrate.CreateEnvironment(tx, s.Org, model.Environment{Name: "Open"})
 		if err == nil {
-			source, err = orchestrate.CreateHost(tx, s.Org, open.ID, model.Host{Name: "source", Settings: []model.Setting{rulestest.PlainSetting("k", `"80"`)}})
+			source, err = orchestrate.CreateHost(tx, s.Org, open.ID, model.Host{
+				Name:     "source",
+				Settings: []model.Setting{rulestest.PlainSetting("k", `"80"`)},
+			})
 		}
 		return err
 	})
@@ -107,7 +111,10 @@ func TestTurnFailsIfItReachesAGateThatTheRequestDidNot(t *testing.T) {
 		}
 		return err
 	})
-	s.Set(s.Owner(model.LevelEnvironment, s.Env), model.Setting{Key: "port", Link: "organizations/Demo/environments/Open/hosts/source/settings/k"})
+	s.Set(s.Owner(model.LevelEnvironment, s.Env), model.Setting{
+		Key:  "port",
+		Link: "organizations/Demo/environments/Open/hosts/source/settings/k",
+	})
 	s.Expect(id, model.RolloutFailed, model.RolloutCounts{Failed: 1})
 	s.ExpectFiles("h00")
 }

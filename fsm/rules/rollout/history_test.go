@@ -24,7 +24,8 @@ func TestListsAndCleanerReadOnlyTheRolloutsThatTheyNeed(t *testing.T) {
 		t.Helper()
 		var docs []model.Rollout
 		cost := s.DB.Measure(func() { docs, last = s.Viewer().List(f, after, 3) })
-		if !slices.EqualFunc(docs, want, func(doc model.Rollout, id string) bool { return doc.ID == id }) || cost.Reads["rollouthost"] > 12 || cost.Reads["rollout"] > 20 {
+		if !slices.EqualFunc(docs, want, func(doc model.Rollout, id string) bool { return doc.ID == id }) ||
+			cost.Reads["rollouthost"] > 12 || cost.Reads["rollout"] > 20 {
 			t.Errorf("%+v after %q: got %s, want %v: %+v", f, after, model.ToJSON(docs), want, cost)
 		}
 		return last

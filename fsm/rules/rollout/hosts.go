@@ -57,7 +57,8 @@ func (w World) release(tx *state.Tx, ro *model.RolloutRow, decided *model.Rollou
 	case row.State != model.RolloutPending || !moved(tx, row):
 		err = w.act(tx, ro, row)
 	case len(held) == 0:
-		return agents.EndRolloutHost(tx, row, model.RolloutCanceled, "it has moved to another environment since it was selected")
+		return agents.EndRolloutHost(tx, row, model.RolloutCanceled,
+			"it has moved to another environment since it was selected")
 	}
 	if !sameLimits(ro, &planned) && !actionOf(ro).driver { // its changes wait for a wave within the new limits
 		ro.WaveSize = 0
@@ -112,8 +113,8 @@ func begin(tx *state.Tx, ro *model.RolloutRow, row *model.RolloutHostRow, held [
 	return enlistCaused(tx, ro, row)
 }
 
-// enlistCaused stores a host, and adds to the rollout the changes that its turn has caused, on linked hosts too. Without any work left,
-// the host has succeeded.
+// enlistCaused stores a host, and adds to the rollout the changes that its turn has caused, on linked hosts too.
+// Without any work left, the host has succeeded.
 func enlistCaused(tx *state.Tx, ro *model.RolloutRow, row *model.RolloutHostRow) error {
 	if err := state.Put(tx, row); err != nil {
 		return err
@@ -135,7 +136,8 @@ func enlistCaused(tx *state.Tx, ro *model.RolloutRow, row *model.RolloutHostRow)
 	return nil
 }
 
-// fail ends the turn of a host that could not begin. It withdraws the held changes, which nothing would release any more.
+// fail ends the turn of a host that could not begin. It withdraws the held changes, which nothing would release any
+// more.
 func fail(tx *state.Tx, ro *model.RolloutRow, row *model.RolloutHostRow, cause error) error {
 	if err := orchestrate.WithdrawChanges(tx, ro, row.HostID); err != nil {
 		return err
@@ -144,14 +146,15 @@ func fail(tx *state.Tx, ro *model.RolloutRow, row *model.RolloutHostRow, cause e
 	return agents.EndRolloutHost(tx, row, model.RolloutFailed, cause.Error())
 }
 
-// moved reports whether a host has left the environment in which it was selected, and in which the rights to it were checked.
+// moved reports whether a host has left the environment in which it was selected, and in which the rights to it were
+// checked.
 func moved(r state.Reader, row *model.RolloutHostRow) bool {
 	h, ok := state.Get[model.HostRow](r, row.HostID)
 	return ok && h.EnvID() != row.EnvID
 }
 
-// repeat queues the failed tasks of a host again, unless a later change has repaired them. A host that failed without a failed change,
-// or whose changes were deleted, gets its whole description.
+// repeat queues the failed tasks of a host again, unless a later change has repaired them. A host that failed without a
+// failed change, or whose changes were deleted, gets its whole description.
 func repeat(tx *state.Tx, row *model.RolloutHostRow, changes []*model.Change) error {
 	i, ok := state.Get[model.InstanceRow](tx, row.HostID)
 	if !ok {
@@ -199,10 +202,11 @@ func failForService(tx *state.Tx, _ *model.RolloutRow, row *model.RolloutHostRow
 	return nil
 }
 
-// driverDone reports whether a host is running without changes, and the driver no longer works on its machine. A new machine
-// must also have got its applications.
+// driverDone reports whether a host is running without changes, and the driver no longer works on its machine. A new
+// machine must also have got its applications.
 func driverDone(r state.Reader, row *model.RolloutHostRow) bool {
-	if row.State != model.RolloutRunning || len(row.Changes) > 0 || row.Awaits != "" || row.Check != "" || row.Turn != nil {
+	if row.State != model.RolloutRunning || len(row.Changes) > 0 ||
+		row.Awaits != "" || row.Check != "" || row.Turn != nil {
 		return false
 	}
 	if row.Destroys != "" { // the driver tries again for ever, so its first answer counts
@@ -213,7 +217,8 @@ func driverDone(r state.Reader, row *model.RolloutHostRow) bool {
 	if !ok || i.State == model.InstanceError {
 		return true
 	}
-	if first := agents.FirstOpen(r, row.HostID); first != nil && first.OrderNum < i.Installs && !i.Created.Before(row.Started) {
+	if first := agents.FirstOpen(r, row.HostID); first != nil &&
+		first.OrderNum < i.Installs && !i.Created.Before(row.Started) {
 		return false
 	}
 	work, working := state.Get[model.MachineWork](r, i.ID)

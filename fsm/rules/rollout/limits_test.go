@@ -19,8 +19,10 @@ func TestShareCountsOnlyHostsWithWork(t *testing.T) {
 		s.IDs[name] = s.Enroll(name, name)
 		s.Names = append(s.Names, name)
 	}
-	s.Expect(s.Act(waves{Batch: "34%"}, `"action": "handler", "application": "web", "handler": "reload"`), "succeeded", counts{Succeeded: 3, Skipped: 9})
-	s.Expect(s.Act(waves{Batch: "34%"}, `"action": "set", "key": "port", "value": "81"`), "succeeded", counts{Succeeded: 12})
+	s.Expect(s.Act(waves{Batch: "34%"}, `"action": "handler", "application": "web", "handler": "reload"`),
+		"succeeded", counts{Succeeded: 3, Skipped: 9})
+	s.Expect(s.Act(waves{Batch: "34%"}, `"action": "set", "key": "port", "value": "81"`),
+		"succeeded", counts{Succeeded: 12})
 	s.ExpectWaves(1, 1, 1, 1, 1, 1)
 }
 
@@ -29,7 +31,10 @@ func TestLinkedHostsAreHostsOfTheRollout(t *testing.T) {
 	for _, hosts := range []int{4, 66} { // the changes of many are planned later
 		s := rulestest.NewSite(t, hosts)
 		s.Set(s.Owner(model.LevelHost, s.IDs["h00"]), rulestest.PlainSetting("address", `"80"`))
-		s.Set(s.Owner(model.LevelEnvironment, s.Env), model.Setting{Key: "port", Link: "organizations/Demo/environments/Default/hosts/h00/settings/address"})
+		s.Set(s.Owner(model.LevelEnvironment, s.Env), model.Setting{
+			Key:  "port",
+			Link: "organizations/Demo/environments/Default/hosts/h00/settings/address",
+		})
 		s.Settle()
 		s.TakeWaves()
 		all := s.Names

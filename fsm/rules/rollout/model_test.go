@@ -17,12 +17,14 @@ import (
 	"github.com/muster-hq/muster/fsm/state"
 )
 
-// The model follows values. Each write has a value of its own, and each file consists of values, so a file shows which writes reach a
-// machine, in whatever change. The promises are:
+// The model follows values. Each write has a value of its own, and each file consists of values, so a file shows which
+// writes reach a machine, in whatever change. The promises are:
 //
 //   - No host runs a value that was replaced before its turn (checkCurrent, checkDescriptions).
-//   - A value reaches no more hosts at once than the waves of its write allow, and a paused rollout sends nothing (checkWaves).
-//   - Each machine has its description, or its status says why not (checkStatus). Every rollout can be brought to an end (finish).
+//   - A value reaches no more hosts at once than the waves of its write allow, and a paused rollout sends nothing
+//     (checkWaves).
+//   - Each machine has its description, or its status says why not (checkStatus). Every rollout can be brought to an
+//     end (finish).
 
 const (
 	machines     = 4 // as many further hosts have no machine
@@ -48,7 +50,10 @@ type promises struct {
 }
 
 func (p promises) clone() promises {
-	return promises{slices.Clone(p.rollouts), maps.Clone(p.paused), maps.Clone(p.limits), maps.Clone(p.waiting), maps.Clone(p.replaced), maps.Clone(p.ran)}
+	return promises{
+		slices.Clone(p.rollouts), maps.Clone(p.paused), maps.Clone(p.limits), maps.Clone(p.waiting),
+		maps.Clone(p.replaced), maps.Clone(p.ran),
+	}
 }
 
 // machine is what an agent has done.
@@ -90,8 +95,20 @@ func newFleet(t *testing.T) *fleet {
 	for file, template := range templates() {
 		w.Content(app, file, template)
 	}
-	f := &fleet{Site: w.EnrollHosts(machines), machines: map[string]*machine{}, offline: map[string]bool{}, due: map[string]turn{}, late: map[string]bool{}}
-	f.promises = promises{paused: map[string]bool{}, limits: map[string]int{}, waiting: map[slot]string{}, replaced: map[slot]bool{}, ran: map[slot]string{}}
+	f := &fleet{
+		Site:     w.EnrollHosts(machines),
+		machines: map[string]*machine{},
+		offline:  map[string]bool{},
+		due:      map[string]turn{},
+		late:     map[string]bool{},
+	}
+	f.promises = promises{
+		paused:   map[string]bool{},
+		limits:   map[string]int{},
+		waiting:  map[slot]string{},
+		replaced: map[slot]bool{},
+		ran:      map[slot]string{},
+	}
 	f.Set(f.Owner(model.LevelHost, f.IDs["h00"]), rulestest.PlainSetting("target", `"target0"`))
 	f.Set(f.Owner(model.LevelEnvironment, f.Env), model.Setting{Key: "c", Link: linkToTarget})
 	f.Settle()
@@ -179,7 +196,10 @@ func (f *fleet) request(what, value string, w waves, write func(*state.Tx) (id s
 	for _, host := range f.Names {
 		before[host] = valuesOf(f.description(host))
 	}
-	accepted, err := f.try(what, func(tx *state.Tx) (err error) { id, err = write(tx); return err })
+	accepted, err := f.try(what, func(tx *state.Tx) (err error) {
+		id, err = write(tx)
+		return err
+	})
 	if !accepted {
 		return err
 	}
@@ -254,7 +274,14 @@ func (f *fleet) send(host string) error {
 	}
 	m.order = f.Row(&model.Change{ID: o.ChangeID})
 	m.journal = append(m.journal, agents.HeldOrder{
-		ID: o.ID, ChangeID: o.ChangeID, ChangeNum: m.order.OrderNum, Epoch: o.Epoch, Sequence: o.Sequence, Issued: o.Issued, Expires: o.Expires, Total: len(m.order.Tasks),
+		ID:        o.ID,
+		ChangeID:  o.ChangeID,
+		ChangeNum: m.order.OrderNum,
+		Epoch:     o.Epoch,
+		Sequence:  o.Sequence,
+		Issued:    o.Issued,
+		Expires:   o.Expires,
+		Total:     len(m.order.Tasks),
 	})
 	files := map[string]string{}
 	for _, task := range m.order.Tasks {
@@ -296,7 +323,8 @@ func (f *fleet) checkWaves(host, rolloutID string, values []string) error {
 	if f.paused[rolloutID] {
 		return fmt.Errorf("%s gets a change of %s, which is paused", host, f.nameOf(rolloutID))
 	}
-	alone := len(state.Keys[model.RolloutHostRow](f.DB.Local(), model.ObjectsOf(m.order.Rollout))) == 1 // its writer has chosen the host
+	// Its writer has chosen the host.
+	alone := len(state.Keys[model.RolloutHostRow](f.DB.Local(), model.ObjectsOf(m.order.Rollout))) == 1
 	if alone || f.late[m.order.ID] {
 		return nil
 	}
@@ -352,7 +380,10 @@ func (f *fleet) reportSync(host string) {
 		}
 	}
 	for more := true; more; {
-		f.Do(func(tx *state.Tx) (err error) { more, err = agents.RecordSyncState(tx, host, s); return err })
+		f.Do(func(tx *state.Tx) (err error) {
+			more, err = agents.RecordSyncState(tx, host, s)
+			return err
+		})
 	}
 }
 
@@ -393,7 +424,9 @@ func (f *fleet) finish() error {
 		if len(open) == 0 {
 			return cmp.Or(f.checkNothingWaits(), f.checkRunsComplete())
 		}
-		i := slices.IndexFunc(open, func(ro *model.RolloutRow) bool { return f.Try(f.Control(ro.ID, rollout.VerbResume)) == nil })
+		i := slices.IndexFunc(open, func(ro *model.RolloutRow) bool {
+			return f.Try(f.Control(ro.ID, rollout.VerbResume)) == nil
+		})
 		if i < 0 {
 			break
 		}

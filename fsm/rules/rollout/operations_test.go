@@ -75,7 +75,8 @@ func (f *fleet) edit(m move, what, value string, write rulestest.Write) error {
 
 func (f *fleet) setInEnvironment(m move) error {
 	value := m.value(m.key)
-	return f.edit(m, "set "+m.key+"="+value, value, f.PutSetting(f.Owner(model.LevelEnvironment, f.Env), m.key, strconv.Quote(value)))
+	return f.edit(m, "set "+m.key+"="+value, value,
+		f.PutSetting(f.Owner(model.LevelEnvironment, f.Env), m.key, strconv.Quote(value)))
 }
 
 func (f *fleet) setOnHost(m move) error {
@@ -83,7 +84,8 @@ func (f *fleet) setOnHost(m move) error {
 	value := m.value(m.key)
 	m.waves = waves{}
 	f.writes = []slot{{host, m.key}}
-	return f.edit(m, "set "+m.key+"="+value+" on "+host, value, f.PutSetting(f.Owner(model.LevelHost, f.IDs[host]), m.key, strconv.Quote(value)))
+	return f.edit(m, "set "+m.key+"="+value+" on "+host, value,
+		f.PutSetting(f.Owner(model.LevelHost, f.IDs[host]), m.key, strconv.Quote(value)))
 }
 
 // link makes a setting of a host follow the setting target of h00.
@@ -93,7 +95,8 @@ func (f *fleet) link(m move) error {
 	f.writes = []slot{{host, m.key}}
 	return f.edit(m, "link "+m.key+" on "+host, "", func(tx *state.Tx) error {
 		link := []model.Setting{{Key: m.key, Link: linkToTarget}}
-		return orchestrate.BulkSettings(tx, f.Owner(model.LevelHost, f.IDs[host]), link, true, orchestrate.Trigger{Handlers: true})
+		return orchestrate.BulkSettings(tx, f.Owner(model.LevelHost, f.IDs[host]), link,
+			true, orchestrate.Trigger{Handlers: true})
 	})
 }
 
@@ -114,15 +117,16 @@ func (f *fleet) act(m move, a model.HostAction, value string, hosts []string) er
 			f.writes = append(f.writes, slot{name, a.Key})
 		}
 	}
-	return f.request(fmt.Sprintf("%s %s %s on the selection %v", a.Action, a.Key, value, hosts), value, m.waves, func(tx *state.Tx) (string, error) {
-		w := m.waves
-		w.Canary = f.IDs[w.Canary]
-		ro, _, err := f.Runner().World.Start(tx, f.Org, model.ActionRequest{HostAction: a}, rows, w)
-		if err != nil {
-			return "", err
-		}
-		return ro.ID, nil
-	})
+	return f.request(fmt.Sprintf("%s %s %s on the selection %v", a.Action, a.Key, value, hosts), value,
+		m.waves, func(tx *state.Tx) (string, error) {
+			w := m.waves
+			w.Canary = f.IDs[w.Canary]
+			ro, _, err := f.Runner().World.Start(tx, f.Org, model.ActionRequest{HostAction: a}, rows, w)
+			if err != nil {
+				return "", err
+			}
+			return ro.ID, nil
+		})
 }
 
 func (f *fleet) setOnSelection(m move) error {
@@ -132,7 +136,8 @@ func (f *fleet) setOnSelection(m move) error {
 
 func (f *fleet) setLinkTarget(m move) error {
 	value := m.value("target")
-	return f.act(m, model.HostAction{Action: "set", Key: "target", Value: model.ToJSON(value)}, value, f.Names[:1+m.host%2])
+	return f.act(m, model.HostAction{Action: "set", Key: "target", Value: model.ToJSON(value)},
+		value, f.Names[:1+m.host%2])
 }
 
 func (f *fleet) reapply(m move) error {
@@ -220,7 +225,8 @@ func (s failingStore) Update(ctx context.Context, fn func(*state.Tx) error) erro
 	return errLeaderLost
 }
 
-// loseLeader lets a leader take one step, whose result it never learns. The previous move happens between its decision and its commit.
+// loseLeader lets a leader take one step, whose result it never learns. The previous move happens between its decision
+// and its commit.
 func (f *fleet) loseLeader(m move) error {
 	f.logf("the leader takes one step and is lost (committed: %t)", !m.broken)
 	runner := f.Runner()

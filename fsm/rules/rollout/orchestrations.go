@@ -27,8 +27,8 @@ type RunRequest struct {
 	triggered       bool
 }
 
-// StartRun stores the rollout of an orchestration, if the author has the rights to all its operations. The results are those of Start.
-// Errors: Invalid, Forbidden, Conflict.
+// StartRun stores the rollout of an orchestration, if the author has the rights to all its operations. The results are
+// those of Start. Errors: Invalid, Forbidden, Conflict.
 func (w World) StartRun(tx *state.Tx, req RunRequest) (ro *model.RolloutRow, found model.Plan, err error) {
 	ro = orchestrate.NewRollout(tx, req.Orchestration.OrgID)
 	hosts, err := w.planRun(tx.Untracked(), ro, req)
@@ -36,7 +36,8 @@ func (w World) StartRun(tx *state.Tx, req RunRequest) (ro *model.RolloutRow, fou
 		return nil, found, err
 	}
 	gate.Declare(tx, ro.Orchestration.OtherHosts(), nil)
-	if old, ok := state.Get[model.OrchestrationRow](tx.Before(), ro.Orchestration.ID); ok { // an edit in this write is the author's
+	// An edit in this write is the author's.
+	if old, ok := state.Get[model.OrchestrationRow](tx.Before(), ro.Orchestration.ID); ok {
 		gate.WrittenBy(tx, old.Editor)
 	}
 	waves := ro.Waves
@@ -53,9 +54,17 @@ func (w World) StartRun(tx *state.Tx, req RunRequest) (ro *model.RolloutRow, fou
 			shown = max(shown, len(operations))
 			if check := ro.Waves.Check; check != "" && len(operations) > 0 { // the plan of a pipeline or a trigger has no waves
 				pending := progress(model.RolloutPending, time.Time{}, time.Time{})
-				operations = append(operations, model.OperationProgress{Position: len(operations), Title: "Check", Command: check, Progress: pending})
+				operations = append(operations, model.OperationProgress{
+					Position: len(operations),
+					Title:    "Check",
+					Command:  check,
+					Progress: pending,
+				})
 			}
-			found.Operations = append(found.Operations, model.PlanOperations{Host: environmentName(tx, h.EnvID()) + "/" + h.Name, Operations: operations})
+			found.Operations = append(found.Operations, model.PlanOperations{
+				Host:       environmentName(tx, h.EnvID()) + "/" + h.Name,
+				Operations: operations,
+			})
 		}
 	}
 	return ro, found, err
@@ -73,18 +82,29 @@ func (w World) planRun(r state.Reader, ro *model.RolloutRow, req RunRequest) (_ 
 	}
 	switch {
 	case len(o.Operations) == 0:
-		return nil, model.Errorf(model.Invalid, "orchestration %q has no operations: add some to applicationsOperations", o.Name)
+		return nil, model.Errorf(model.Invalid, "orchestration %q has no operations: add some to applicationsOperations",
+			o.Name)
 	case len(hosts) == 0:
-		return nil, model.Errorf(model.Invalid, "orchestration %q has no hosts: give it a query that matches some, or host groups with hosts", o.Name)
+		return nil, model.Errorf(model.Invalid,
+			"orchestration %q has no hosts: give it a query that matches some, or host groups with hosts", o.Name)
 	}
 	ro.Title = "Orchestration " + o.Name
 	ro.Action = &model.HostAction{Action: actionOrchestration}
 	ro.Orchestration = &model.OrchestrationRun{
-		ID: o.ID, Name: o.Name, Version: o.Version, Author: req.Author, After: req.after, Triggered: req.triggered, Pipeline: req.pipeline,
+		ID:        o.ID,
+		Name:      o.Name,
+		Version:   o.Version,
+		Author:    req.Author,
+		After:     req.after,
+		Triggered: req.triggered,
+		Pipeline:  req.pipeline,
 	}
 	ro.Waves = model.Waves{ // even with the batch all, so that its hosts wait for runs of the same orchestration
-		Batch: cmp.Or(req.Waves.Batch, o.Waves.Batch, "1"), MaxFailures: cmp.Or(req.Waves.MaxFailures, o.Waves.MaxFailures, 1),
-		Canary: req.Waves.Canary, Check: cmp.Or(req.Waves.Check, o.Waves.Check), Soak: cmp.Or(req.Waves.Soak, o.Waves.Soak),
+		Batch:       cmp.Or(req.Waves.Batch, o.Waves.Batch, "1"),
+		MaxFailures: cmp.Or(req.Waves.MaxFailures, o.Waves.MaxFailures, 1),
+		Canary:      req.Waves.Canary,
+		Check:       cmp.Or(req.Waves.Check, o.Waves.Check),
+		Soak:        cmp.Or(req.Waves.Soak, o.Waves.Soak),
 	}
 	if ro.Orchestration.Operations, err = w.resolve(r, o, req.Author); err != nil {
 		return nil, err
@@ -92,7 +112,8 @@ func (w World) planRun(r state.Reader, ro *model.RolloutRow, req RunRequest) (_ 
 	return hosts, w.checkHosts(r, ro, hosts)
 }
 
-// HostsOf returns the hosts of an orchestration in their order. A query selects only those that the actor may read. Error: Invalid.
+// HostsOf returns the hosts of an orchestration in their order. A query selects only those that the actor may read.
+// Error: Invalid.
 func (w World) HostsOf(r state.Reader, o *model.OrchestrationRow, actor model.JobActor) ([]*model.HostRow, error) {
 	if o.Query == "" {
 		return groupedHosts(r, o.Hostgroups), nil
@@ -133,14 +154,19 @@ func ValidateOperations(r state.Reader, o *model.OrchestrationRow) error {
 	return nil
 }
 
-// resolve returns the operations for a run. A host on which the author may not run commands is reported like one that does not exist.
-func (w World) resolve(r state.Reader, o *model.OrchestrationRow, author model.JobActor) (all []model.RunOperation, err error) {
+// resolve returns the operations for a run. A host on which the author may not run commands is reported like one that
+// does not exist.
+func (w World) resolve(
+	r state.Reader, o *model.OrchestrationRow, author model.JobActor,
+) (all []model.RunOperation, err error) {
 	for i, row := range o.Operations {
 		op := model.RunOperation{OperationRow: row, Title: operationTitle(r, row)}
 		if row.Host != "" {
 			h := hostNamed(r, o.OrgID, row.Host)
 			if h == nil || !w.mayExecute(r, author, h) {
-				return nil, model.Errorf(model.Forbidden, "operation %d of orchestration %q: there is no host %s on which %s may run commands", i+1, o.Name, row.Host, author.Name)
+				return nil, model.Errorf(model.Forbidden,
+					"operation %d of orchestration %q: there is no host %s on which %s may run commands",
+					i+1, o.Name, row.Host, author.Name)
 			}
 			op.HostID = h.ID
 		}
@@ -176,7 +202,8 @@ func operationTitle(r state.Reader, op model.OperationRow) string {
 	return model.PlainText(title)
 }
 
-// checkHosts checks the rights of a run's author at its hosts, and that they have the values for its commands. Errors: Forbidden, Invalid.
+// checkHosts checks the rights of a run's author at its hosts, and that they have the values for its commands. Errors:
+// Forbidden, Invalid.
 func (w World) checkHosts(r state.Reader, ro *model.RolloutRow, hosts []*model.HostRow) error {
 	run := ro.Orchestration
 	right := model.RightOperate
@@ -185,15 +212,22 @@ func (w World) checkHosts(r state.Reader, ro *model.RolloutRow, hosts []*model.H
 		right = model.RightExecute
 		what = "run commands on"
 	}
-	refused := slices.DeleteFunc(slices.Clone(hosts), func(h *model.HostRow) bool { return w.may(r, run.Author, h, right) })
+	refused := slices.DeleteFunc(slices.Clone(hosts), func(h *model.HostRow) bool {
+		return w.may(r, run.Author, h, right)
+	})
 	if len(refused) > 0 {
-		return &orchestrate.InUseError{Hosts: refused, Refused: model.Errorf(model.Forbidden,
-			"%s may not %s %d of the %d hosts of orchestration %q: ask somebody who may", run.Author.Name, what, len(refused), len(hosts), run.Name)}
+		return &orchestrate.InUseError{
+			Hosts: refused,
+			Refused: model.Errorf(model.Forbidden,
+				"%s may not %s %d of the %d hosts of orchestration %q: ask somebody who may",
+				run.Author.Name, what, len(refused), len(hosts), run.Name),
+		}
 	}
 	for _, h := range hosts {
 		for i, op := range run.Operations {
 			if _, err := interpolate(r, op.Argv, h); err != nil && hasMachine(r, h.ID) {
-				return model.Errorf(model.Invalid, "operation %d of orchestration %q, for host %q: %s", i+1, run.Name, h.Name, err.Error())
+				return model.Errorf(model.Invalid, "operation %d of orchestration %q, for host %q: %s",
+					i+1, run.Name, h.Name, err.Error())
 			}
 		}
 	}
@@ -249,7 +283,8 @@ func (s status) skippable(r state.Reader) []*model.RolloutHostRow {
 	return nil
 }
 
-// ControlRun is Control for the run of an orchestration, with VerbRestart and VerbSkip in place of VerbRetry. Error: Conflict.
+// ControlRun is Control for the run of an orchestration, with VerbRestart and VerbSkip in place of VerbRetry. Error:
+// Conflict.
 func ControlRun(tx *state.Tx, old *model.RolloutRow, verb string) (*model.RolloutRow, error) {
 	view := tx.Before()
 	s := load(view, old)

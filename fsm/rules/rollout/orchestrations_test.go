@@ -51,17 +51,24 @@ func (p *procedures) group(name string, hosts ...string) {
 // define creates an orchestration of the group web from fields of its document.
 func (p *procedures) define(name, fields string) *model.OrchestrationRow {
 	p.T.Helper()
-	doc, err := model.Decode[model.Orchestration]([]byte(`{"name": "` + name + `", "orderedHostGroup": [{"hostGroup": {"name": "web"}}], ` + fields + `}`))
+	doc, err := model.Decode[model.Orchestration](
+		[]byte(`{"name": "` + name + `", "orderedHostGroup": [{"hostGroup": {"name": "web"}}], ` + fields + `}`))
 	p.Must(err)
 	var o *model.OrchestrationRow
-	p.Do(func(tx *state.Tx) (err error) { o, err = orchestrate.CreateOrchestration(tx, p.Org, doc); return err })
+	p.Do(func(tx *state.Tx) (err error) {
+		o, err = orchestrate.CreateOrchestration(tx, p.Org, doc)
+		return err
+	})
 	return o
 }
 
 func (p *procedures) starting(o *model.OrchestrationRow, author string, id *string) rulestest.Write {
 	return func(tx *state.Tx) error {
 		tx.SetActor(author)
-		ro, _, err := p.Runner().World.StartRun(tx, rollout.RunRequest{Orchestration: o, Author: model.JobActor{Name: author}})
+		ro, _, err := p.Runner().World.StartRun(tx, rollout.RunRequest{
+			Orchestration: o,
+			Author:        model.JobActor{Name: author},
+		})
 		if err == nil {
 			*id = ro.ID
 		}
@@ -83,7 +90,8 @@ func (p *procedures) round() bool {
 	view := p.DB.Local()
 	for _, name := range p.Names {
 		if a, ok := state.Get[model.Agent](view, name); ok && agents.MaySend(view, a) {
-			p.done = append(p.done, name+": "+strings.TrimSuffix(agents.FirstOpen(view, a.HostID).Description, " of application web"))
+			p.done = append(p.done,
+				name+": "+strings.TrimSuffix(agents.FirstOpen(view, a.HostID).Description, " of application web"))
 		}
 	}
 	p.Work()
@@ -148,7 +156,8 @@ func TestHostsDoAllOperationsOneAfterTheOtherInTheirOrder(t *testing.T) {
 	id := p.run(o)
 	p.expectStatus(id, model.RunRunning, `"status":"WAITING"`)
 	p.Do(func(tx *state.Tx) error { // the run keeps its version
-		return rulestest.Err(orchestrate.UpdateOrchestration(tx, p.Org, o.ID, []byte(`{"applicationsOperations": [{"action": "reboot"}]}`)))
+		return rulestest.Err(orchestrate.UpdateOrchestration(tx, p.Org, o.ID,
+			[]byte(`{"applicationsOperations": [{"action": "reboot"}]}`)))
 	})
 	p.expectDone(turnsOf("h03", "h01", "h02")...)
 	p.expectStatus(id, model.RunStopped, `"orchestrationVersion":1`, `"title":"Run drain on Default/h00"`, `"actions":[]`)
@@ -158,7 +167,9 @@ func TestHostsDoAllOperationsOneAfterTheOtherInTheirOrder(t *testing.T) {
 func TestBatchOfAnOrchestrationWaitsForItsSlowestHostAndItsSoak(t *testing.T) {
 	t.Parallel()
 	p := newProcedures(t)
-	id := p.run(p.define("roll", `"waves": {"batch": "2", "soak": "1h"}, "applicationsOperations": [{"action": "command", "argv": ["a"]}, {"action": "command", "argv": ["b"]}]`))
+	id := p.run(
+		p.define("roll",
+			`"waves": {"batch": "2", "soak": "1h"}, "applicationsOperations": [{"action": "command", "argv": ["a"]}, {"action": "command", "argv": ["b"]}]`))
 	for p.round() {
 	}
 	slices.Sort(p.done)
@@ -178,7 +189,8 @@ func TestRestartContinuesAtTheFailedOperationAndSkipLeavesTheHostOut(t *testing.
 	p.Failing = []string{"h03"}
 	id := p.run(p.define("roll", rolling))
 	p.expectDone(turnsOf("h03")[:2]...)
-	p.expectStatus(id, model.RunError, `operation 2 of 4: Run handler reload of web: nginx does not start`, `"actions":["cancel","restart","skip"]`)
+	p.expectStatus(id, model.RunError, `operation 2 of 4: Run handler reload of web: nginx does not start`,
+		`"actions":["cancel","restart","skip"]`)
 	p.Refused(model.Conflict, "you can cancel or restart or skip it", p.controlling(id, rollout.VerbResume))
 
 	p.Failing = nil
@@ -263,7 +275,12 @@ func TestStoppedServiceIsNotAppliedUntilItIsStarted(t *testing.T) {
 	t.Parallel()
 	p := newProcedures(t)
 	const service = `{"application": "web", "serviceAction": {"name": "nginx", "action": "%s"}}`
-	for _, c := range [][2]string{{"STOP", "Enable but stop"}, {"start", "Enable and start"}, {"RELOAD", "Reload"}, {"RESTART", "Restart"}} {
+	for _, c := range [][2]string{
+		{"STOP", "Enable but stop"},
+		{"start", "Enable and start"},
+		{"RELOAD", "Reload"},
+		{"RESTART", "Restart"},
+	} {
 		p.run(p.define(c[0], `"applicationsOperations": [`+fmt.Sprintf(service, c[0])+`]`))
 		p.expectDone("h03: "+c[1]+" service nginx", "h01: "+c[1]+" service nginx", "h02: "+c[1]+" service nginx")
 		if sync := p.HostDoc(p.IDs["h01"]).Sync; (sync == model.InSync) == (c[0] == "STOP") {
@@ -301,10 +318,13 @@ func TestRunIsRefusedWithoutRightsOrValues(t *testing.T) {
 	t.Parallel()
 	p := newProcedures(t)
 	var id string
-	p.Refused(model.Forbidden, "there is no host Default/h00 on which barred may run commands", p.starting(p.define("a", rolling), rulestest.Barred, &id))
-	p.Refused(model.Forbidden, "may not change 3 of the 3 hosts", p.starting(p.define("b", `"applicationsOperations": [{"action": "reboot"}]`), rulestest.Barred, &id))
+	p.Refused(model.Forbidden, "there is no host Default/h00 on which barred may run commands",
+		p.starting(p.define("a", rolling), rulestest.Barred, &id))
+	p.Refused(model.Forbidden, "may not change 3 of the 3 hosts",
+		p.starting(p.define("b", `"applicationsOperations": [{"action": "reboot"}]`), rulestest.Barred, &id))
 	p.Refused(model.Invalid, "has no operations", p.starting(p.define("c", `"description": ""`), "anna", &id))
-	byLabel := p.define("d", `"applicationsOperations": [{"action": "command", "argv": ["a"]}, {"action": "command", "argv": ["b", "${_host.labels.slot}"]}]`)
+	byLabel := p.define("d",
+		`"applicationsOperations": [{"action": "command", "argv": ["a"]}, {"action": "command", "argv": ["b", "${_host.labels.slot}"]}]`)
 	p.Refused(model.Invalid, `for host "h03": ${_host.labels.slot} has no value`, p.starting(byLabel, "anna", &id))
 
 	for _, host := range p.Names {
@@ -348,7 +368,8 @@ func TestChangedSettingStartsItsOrchestrationOnceAfterItsChanges(t *testing.T) {
 	o := p.define("roll", `"applicationsOperations": [{"action": "command", "argv": ["warm"]}]`)
 	for _, name := range []string{"one", "two"} {
 		p.Do(func(tx *state.Tx) error {
-			return rulestest.Err(orchestrate.PutOrchestrationHandler(tx, p.Org, o.ID, "", []byte(`{"name": "`+name+`", "triggers": ["port"]}`)))
+			return rulestest.Err(orchestrate.PutOrchestrationHandler(tx, p.Org, o.ID, "",
+				[]byte(`{"name": "`+name+`", "triggers": ["port"]}`)))
 		})
 	}
 	var runs []*model.RolloutRow
@@ -365,7 +386,11 @@ func TestChangedSettingStartsItsOrchestrationOnceAfterItsChanges(t *testing.T) {
 	p.done = nil
 	p.expectDone("h03: warm", "h01: warm", "h02: warm")
 
-	for _, write := range []rulestest.Write{p.SetPort("81"), p.PutSetting(p.Owner(model.LevelHost, p.IDs["h00"]), "port", `"82"`), p.PutSetting(lookup.OwnerOfOrganizationID(p.Org), "other", "1")} {
+	for _, write := range []rulestest.Write{
+		p.SetPort("81"),
+		p.PutSetting(p.Owner(model.LevelHost, p.IDs["h00"]), "port", `"82"`),
+		p.PutSetting(lookup.OwnerOfOrganizationID(p.Org), "other", "1"),
+	} {
 		p.Do(p.triggering(write, &runs))
 		if len(runs) > 0 {
 			t.Errorf("a write has started %s", model.ToJSON(runs))
@@ -388,7 +413,8 @@ func TestGatesHoldForTheHostThatRunsCommandsForOthers(t *testing.T) {
 	for _, host := range p.Names[1:] {
 		p.Do(p.UpdateHost(p.IDs[host], `{"environment": "Web"}`))
 	}
-	o := p.define("roll", `"applicationsOperations": [{"action": "command", "argv": ["drain", "${_host.name}"], "host": "Default/h00"}]`)
+	o := p.define("roll",
+		`"applicationsOperations": [{"action": "command", "argv": ["drain", "${_host.name}"], "host": "Default/h00"}]`)
 	putGates(p.Site, `{"approvalAbove": 0}`)
 	var id string
 	trial := state.DryRun(p.DB.Local(), "anna")

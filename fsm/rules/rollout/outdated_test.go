@@ -54,7 +54,8 @@ func TestCorrectionOnOneHostLeavesTheRolloutPaused(t *testing.T) {
 	bad := control(s, s.Begin(waves{Batch: "1"}, s.SetPort("BAD")), rollout.VerbPause)
 	s.Expect(s.Begin(waves{}, setOwnPort(s, "h01", "GOOD")), "succeeded", counts{Succeeded: 1})
 	s.Expect(bad, "paused", counts{Pending: 2, Skipped: 1})
-	s.Expect(s.Act(waves{Batch: "1"}, `"action": "set", "key": "port", "value": "BETTER"`), "succeeded", counts{Succeeded: 3})
+	s.Expect(s.Act(waves{Batch: "1"}, `"action": "set", "key": "port", "value": "BETTER"`),
+		"succeeded", counts{Succeeded: 3})
 	s.ExpectFiles("h01", "listen GOOD;", "listen BETTER;")
 	s.ExpectFiles("h02", "listen BETTER;")
 }
@@ -172,7 +173,13 @@ func TestRestorePausesOpenRollouts(t *testing.T) {
 		s.Do(func(tx *state.Tx) error {
 			a, _ := state.Get[model.Agent](tx, name)
 			known := agents.KnownUpTo(tx, a)
-			return rulestest.Err(agents.RecordSyncState(tx, name, agents.SyncState{Epoch: tx.Epoch(), Above: known, Highest: known, Journal: "J", Complete: true}))
+			return rulestest.Err(agents.RecordSyncState(tx, name, agents.SyncState{
+				Epoch:    tx.Epoch(),
+				Above:    known,
+				Highest:  known,
+				Journal:  "J",
+				Complete: true,
+			}))
 		})
 	}
 	s.Expect(ended, "succeeded", counts{Succeeded: 2})

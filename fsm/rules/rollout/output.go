@@ -21,7 +21,8 @@ func (v Viewer) withOutput(ro *model.RolloutRow) (status, error) {
 	s := v.load(ro)
 	s.rows = v.permitted(s, v.MayExecute)
 	if len(s.rows) == 0 {
-		return s, model.Errorf(model.Forbidden, "output may contain secrets, and you may not see those of any host of the rollout: ask a member of the group users")
+		return s, model.Errorf(model.Forbidden,
+			"output may contain secrets, and you may not see those of any host of the rollout: ask a member of the group users")
 	}
 	return s, nil
 }
@@ -31,7 +32,8 @@ func (v Viewer) fullName(row *model.RolloutHostRow) string {
 	return environmentName(v.State, envID) + "/" + name
 }
 
-// OutputHosts returns the names of the hosts of a rollout whose output the caller may see, by id. Error: Forbidden if there is none.
+// OutputHosts returns the names of the hosts of a rollout whose output the caller may see, by id. Error: Forbidden if
+// there is none.
 func (v Viewer) OutputHosts(ro *model.RolloutRow) (map[string]string, error) {
 	s, err := v.withOutput(ro)
 	names := map[string]string{}
@@ -41,8 +43,8 @@ func (v Viewer) OutputHosts(ro *model.RolloutRow) (map[string]string, error) {
 	return names, err
 }
 
-// Output returns the results of a rollout's executions on the hosts whose output the caller may see, or on the one with hostID. It leaves
-// out the hosts that had ended at the index after. Error: Forbidden.
+// Output returns the results of a rollout's executions on the hosts whose output the caller may see, or on the one with
+// hostID. It leaves out the hosts that had ended at the index after. Error: Forbidden.
 func (v Viewer) Output(ro *model.RolloutRow, hostID string, after uint64) (model.RolloutOutput, error) {
 	s, err := v.withOutput(ro)
 	if err != nil {
@@ -86,14 +88,22 @@ func (v Viewer) Output(ro *model.RolloutRow, hostID string, after uint64) (model
 }
 
 // results returns a group without hosts for each execution of a host, with the digest of its output.
-func (v Viewer) results(s status, row *model.RolloutHostRow, executions []*model.ExecutionRow) (groups []model.OutputGroup) {
+func (v Viewer) results(
+	s status, row *model.RolloutHostRow, executions []*model.ExecutionRow,
+) (groups []model.OutputGroup) {
 	if s.action.executes() && (len(executions) == 0 || s.retries(row)) {
 		h := v.host(s, row)
 		offline := h.State == model.RolloutPending && s.waitsFor(v.State, row) != ""
 		return []model.OutputGroup{{Step: s.action.Name, State: h.State, Reason: cmp.Or(h.Error, h.Reason), Offline: offline}}
 	}
 	for _, e := range executions {
-		g := model.OutputGroup{Step: e.Name, State: agents.ExecutionState(e), ExitStatus: e.ExitStatus, Reason: e.Failure, Output: e.Output}
+		g := model.OutputGroup{
+			Step:       e.Name,
+			State:      agents.ExecutionState(e),
+			ExitStatus: e.ExitStatus,
+			Reason:     e.Failure,
+			Output:     e.Output,
+		}
 		if !e.Done {
 			g.Reason = agents.ExecutionWaits(v.State, e)
 			g.Offline = e.BeginsTurn && e.Token == "" && agents.HostWaits(v.State, e.RunsOn()) != ""

@@ -28,14 +28,20 @@ func patchActions() []Action {
 	reboot := optional("reboot", "when to reboot; never by default")
 	reboot.Values = []string{rebootNever, rebootIfNeeded, rebootAlways}
 	return []Action{{
-		ActionDefinition: operate("patch", "Install updates", typed(model.ArgumentBoolean, optional("security", "only security updates")), reboot,
-			typed(model.ArgumentBoolean, optional("restart", "restart the services that run replaced programs or libraries")), timeout),
-		Routes: []Route{{Name: "hosts.patch", Body: true}},
-		title:  "Install updates", run: (*target).patch, machine: true,
+		ActionDefinition: operate("patch", "Install updates",
+			typed(model.ArgumentBoolean, optional("security", "only security updates")), reboot,
+			typed(model.ArgumentBoolean, optional("restart", "restart the services that run replaced programs or libraries")),
+			timeout),
+		Routes:  []Route{{Name: "hosts.patch", Body: true}},
+		title:   "Install updates",
+		run:     (*target).patch,
+		machine: true,
 	}, {
 		ActionDefinition: operate("reboot", "Reboot through the agent", timeout),
 		Routes:           []Route{{Name: "hosts.reboot", Body: true}},
-		title:            "Reboot", run: (*target).reboot, machine: true,
+		title:            "Reboot",
+		run:              (*target).reboot,
+		machine:          true,
 	}}
 }
 
@@ -60,7 +66,8 @@ func rebootArguments(a *model.HostAction) (*patch.Reboot, error) {
 	never := a.Action == "patch" && cmp.Or(a.Reboot, rebootNever) == rebootNever
 	switch {
 	case never && a.For != "":
-		return nil, model.Errorf(model.Invalid, "a time for the reboot is given, but reboot is never: give if-needed or always")
+		return nil, model.Errorf(model.Invalid,
+			"a time for the reboot is given, but reboot is never: give if-needed or always")
 	case never:
 		return nil, nil
 	case err != nil || timeout < patch.MinTimeout || timeout > patch.MaxTimeout:
@@ -76,7 +83,12 @@ func (t *target) patch() error {
 	if err != nil {
 		return err
 	}
-	c, err := orchestrate.Patch(t.tx, t.host, orchestrate.Patching{Planned: cmp.Or(t.planned, t.tx.Now()), Security: t.Security, Restart: t.Restart, Reboot: reboot})
+	c, err := orchestrate.Patch(t.tx, t.host, orchestrate.Patching{
+		Planned:  cmp.Or(t.planned, t.tx.Now()),
+		Security: t.Security,
+		Restart:  t.Restart,
+		Reboot:   reboot,
+	})
 	if err == nil && c == nil && !t.alone {
 		return skip("it has no such updates, or they are held")
 	}
@@ -91,7 +103,8 @@ func (t *target) reboot() error {
 	return t.queued(orchestrate.Reboot(t.tx, t.host, *reboot))
 }
 
-// isRebooting reports whether a host's agent has got a change of its rollout that reboots. That it is offline is then expected.
+// isRebooting reports whether a host's agent has got a change of its rollout that reboots. That it is offline is then
+// expected.
 func isRebooting(r state.Reader, row *model.RolloutHostRow) bool {
 	if row.State != model.RolloutRunning {
 		return false
@@ -100,7 +113,8 @@ func isRebooting(r state.Reader, row *model.RolloutHostRow) bool {
 	return first != nil && first.Rollout == row.Rollout && !unsent(first) && lookup.RebootTimeout(r, first) > 0
 }
 
-// addPatching adds to the document of a host the versions and the reboot of its changes. Both are in its inventory, so they are no secrets.
+// addPatching adds to the document of a host the versions and the reboot of its changes. Both are in its inventory, so
+// they are no secrets.
 func addPatching(r state.Reader, doc *model.RolloutHost, row *model.RolloutHostRow) {
 	versions := map[string]patch.Upgrade{}
 	for _, c := range agents.ChangesOf(r, row) {

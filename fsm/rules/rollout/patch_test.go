@@ -16,7 +16,8 @@ import (
 // offer reports that a host has a security update of tls, another update, and a held one.
 func offer(s *rulestest.Site, host, version string) {
 	s.Do(func(tx *state.Tx) error {
-		return inventory.Put(tx, s.HostRow(s.IDs[host]), model.DocumentUpdates, fmt.Appendf(nil, `{"refreshed": %q, "packages": [
+		return inventory.Put(tx, s.HostRow(s.IDs[host]), model.DocumentUpdates,
+			fmt.Appendf(nil, `{"refreshed": %q, "packages": [
 			{"name": "db", "installed": "1", "offered": "2", "security": true, "held": "hold"}, {"name": "editor", "installed": "1", "offered": "2"},
 			{"name": "tls", "installed": "1", "offered": %q, "security": true}]}`, tx.Now().Format(time.RFC3339), version))
 	})
@@ -63,14 +64,16 @@ func TestHostThatStaysDownStopsTheNextWave(t *testing.T) {
 	expire := func(tx *state.Tx) error { return agents.ExpireReboot(tx, order.ID) }
 	s.Advance(14 * time.Minute)
 	s.Do(expire)
-	control(s, control(s, id, rollout.VerbPause), rollout.VerbResume) // that accepts unreachable hosts, but not those that reboot
+	// That accepts unreachable hosts, but not those that reboot.
+	control(s, control(s, id, rollout.VerbPause), rollout.VerbResume)
 	s.Expect(id, "running", counts{Running: 1, Pending: 1})
 	s.ExpectJSON(s.Viewer().Progress(s.Rollout(id)), "rebooting; agent offline")
 
 	s.Advance(2 * time.Minute)
 	s.Do(expire)
 	s.Expect(id, "stopped", counts{Failed: 1, Pending: 1})
-	s.ExpectJSON(s.Viewer().Hosts(s.Rollout(id), model.RolloutFailed), "not back from its reboot within 15m", `"reboot":"failed"`)
+	s.ExpectJSON(s.Viewer().Hosts(s.Rollout(id), model.RolloutFailed),
+		"not back from its reboot within 15m", `"reboot":"failed"`)
 }
 
 func TestHostThatIsBackLateDoesNotSucceedUnchecked(t *testing.T) {

@@ -22,7 +22,8 @@ const pollCalls = 100 * time.Millisecond
 // keptPipelineRuns is how many runs of pipelines that have ended an organization keeps.
 const keptPipelineRuns = 1000
 
-// PipelineRunner is the leader's duty that gives the steps of pipelines their turns. The Runner carries their orchestrations out.
+// PipelineRunner is the leader's duty that gives the steps of pipelines their turns. The Runner carries their
+// orchestrations out.
 type PipelineRunner struct {
 	Store orchestrate.Store
 	World World
@@ -51,7 +52,8 @@ func (u PipelineRunner) Step(ctx context.Context, ws *state.WatchSet) (idle time
 	idle = maxIdle
 	served := map[string]bool{}
 	for _, run := range slices.Backward(newestRunsFirst(state.List[model.PipelineRunRow](view, model.ActiveRollouts))) {
-		if served[run.OrgID] || !lookup.OrganizationThere(view, run.OrgID) || lookup.Suspended(view, run.OrgID) || !stepIsDue(view, run) {
+		if served[run.OrgID] || !lookup.OrganizationThere(view, run.OrgID) ||
+			lookup.Suspended(view, run.OrgID) || !stepIsDue(view, run) {
 			continue
 		}
 		// While a call is under way, Do does not run advance. So a running webhook that advance finds has lost its caller.
@@ -81,8 +83,8 @@ func stepIsDue(r state.Reader, run *model.PipelineRunRow) bool {
 	return false
 }
 
-// advance begins or ends the current step of a run that is as in the view. A webhook is called only after the commit that marks its step
-// as running has succeeded, so no leader calls it again.
+// advance begins or ends the current step of a run that is as in the view. A webhook is called only after the commit
+// that marks its step as running has succeeded, so no leader calls it again.
 func (u PipelineRunner) advance(ctx context.Context, view *state.View, key string) error {
 	var hook *model.WebhookRow
 	var call string
@@ -95,7 +97,8 @@ func (u PipelineRunner) advance(ctx context.Context, view *state.View, key strin
 		tx.SetActor(run.Actor)
 		switch step := &run.Steps[run.At]; {
 		case step.State == model.RolloutRunning && step.WebhookID != "":
-			err = failStep(tx, run, "interrupted: the leader changed or could not store the answer, so it is unknown whether the webhook was called")
+			err = failStep(tx, run,
+				"interrupted: the leader changed or could not store the answer, so it is unknown whether the webhook was called")
 		case step.State == model.RolloutRunning:
 			endStep(tx, run, model.RolloutSucceeded)
 		case step.WebhookID != "":
@@ -131,7 +134,8 @@ func beginOrchestration(tx *state.Tx, run *model.PipelineRunRow) error {
 	return state.Put(tx, ro)
 }
 
-// beginCall marks the current step as running, and returns its webhook. It returns nil if it has failed the step instead.
+// beginCall marks the current step as running, and returns its webhook. It returns nil if it has failed the step
+// instead.
 func (w World) beginCall(tx *state.Tx, run *model.PipelineRunRow) (*model.WebhookRow, error) {
 	step := &run.Steps[run.At]
 	step.State = model.RolloutRunning
@@ -167,12 +171,15 @@ func failStep(tx *state.Tx, run *model.PipelineRunRow, why string) error {
 	step.State = model.RolloutFailed
 	step.Ended = tx.Now()
 	step.Error = model.PlainText(why)
-	return notify.Organization(tx, model.NoticeError, run.OrgID, "pipeline "+run.Name, "run "+run.ID+" has stopped at step "+step.Name+": "+step.Error)
+	return notify.Organization(tx, model.NoticeError, run.OrgID, "pipeline "+run.Name,
+		"run "+run.ID+" has stopped at step "+step.Name+": "+step.Error)
 }
 
-// deleteOldPipelineRuns deletes the runs of an organization's pipelines that have ended and are too old or too many. It returns when the
-// next is too old, or zero.
-func deleteOldPipelineRuns(ctx context.Context, store orchestrate.Store, view *state.View, orgID string) (due time.Time, err error) {
+// deleteOldPipelineRuns deletes the runs of an organization's pipelines that have ended and are too old or too many. It
+// returns when the next is too old, or zero.
+func deleteOldPipelineRuns(
+	ctx context.Context, store orchestrate.Store, view *state.View, orgID string,
+) (due time.Time, err error) {
 	var old []string
 	for i, run := range newestRunsFirst(state.List[model.PipelineRunRow](view, model.ObjectsOf(orgID))) {
 		if run.Outcome != "" && (i >= keptPipelineRuns || view.Now().Sub(run.Created) >= keptAge) {

@@ -16,12 +16,21 @@ import (
 // maxOpenPipelines is how many runs of pipelines an organization may have open.
 const maxOpenPipelines = 50
 
-// StartPipeline stores a run of a pipeline, and a rollout for each of its orchestrations, which waits for its turn. So the rights and the
-// hosts of all steps are checked now. It cancels an earlier run that has failed. The plan is empty outside of a dry run. Errors: Invalid,
-// Forbidden, Conflict (it is running).
-func (w World) StartPipeline(tx *state.Tx, p *model.PipelineRow, author model.JobActor) (*model.PipelineRunRow, model.Plan, error) {
+// StartPipeline stores a run of a pipeline, and a rollout for each of its orchestrations, which waits for its turn. So
+// the rights and the hosts of all steps are checked now. It cancels an earlier run that has failed. The plan is empty
+// outside of a dry run. Errors: Invalid, Forbidden, Conflict (it is running).
+func (w World) StartPipeline(
+	tx *state.Tx, p *model.PipelineRow, author model.JobActor,
+) (*model.PipelineRunRow, model.Plan, error) {
 	run := &model.PipelineRunRow{
-		ID: strings.ToLower(model.NewID()[:12]), OrgID: p.OrgID, PipelineID: p.ID, Name: p.Name, Author: author, Actor: tx.Actor(), Created: tx.Now(), Epoch: tx.Epoch(),
+		ID:         strings.ToLower(model.NewID()[:12]),
+		OrgID:      p.OrgID,
+		PipelineID: p.ID,
+		Name:       p.Name,
+		Author:     author,
+		Actor:      tx.Actor(),
+		Created:    tx.Now(),
+		Epoch:      tx.Epoch(),
 	}
 	found := model.Plan{Description: "Pipeline " + p.Name, Selected: []string{}}
 	if err := endEarlierRun(tx, p); err != nil {
@@ -45,17 +54,21 @@ func (w World) StartPipeline(tx *state.Tx, p *model.PipelineRow, author model.Jo
 
 // ErrPipelineWaves returns the error for a request that gives waves to a pipeline.
 func ErrPipelineWaves() error {
-	return model.Errorf(model.Invalid, "a pipeline takes no batch, max_failures, canary, check or soak: give waves to its orchestrations; nothing was done")
+	return model.Errorf(model.Invalid,
+		"a pipeline takes no batch, max_failures, canary, check or soak: give waves to its orchestrations; nothing was done")
 }
 
-// MayRun returns the error of a run of an orchestration, or else of a pipeline, as far as its rights and hosts decide. It writes nothing.
+// MayRun returns the error of a run of an orchestration, or else of a pipeline, as far as its rights and hosts decide.
+// It writes nothing.
 func (w World) MayRun(r state.Reader, o *model.OrchestrationRow, p *model.PipelineRow, author model.JobActor) error {
 	if o != nil {
 		_, err := w.planRun(r, &model.RolloutRow{}, RunRequest{Orchestration: o, Author: author})
 		return err
 	}
 	for _, stage := range p.Stages {
-		for _, step := range slices.DeleteFunc(slices.Clone(stage.Steps), func(step model.StepRow) bool { return step.WebhookID != "" }) {
+		for _, step := range slices.DeleteFunc(slices.Clone(stage.Steps), func(step model.StepRow) bool {
+			return step.WebhookID != ""
+		}) {
 			req, err := stepRequest(r, p.OrgID, step, author)
 			if err == nil {
 				_, err = w.planRun(r, &model.RolloutRow{}, req)
@@ -84,18 +97,22 @@ func endEarlierRun(tx *state.Tx, p *model.PipelineRow) error {
 	i := slices.IndexFunc(open, func(run *model.PipelineRunRow) bool { return run.PipelineID == p.ID })
 	switch {
 	case i < 0 && len(open) >= maxOpenPipelines:
-		return model.Errorf(model.Conflict, "the organization has %d open runs of pipelines: wait for some, or cancel them", len(open))
+		return model.Errorf(model.Conflict, "the organization has %d open runs of pipelines: wait for some, or cancel them",
+			len(open))
 	case i < 0:
 		return nil
 	}
 	if now := pipelineState(tx.Before(), open[i]); now != model.RolloutFailed {
-		return model.Errorf(model.Conflict, "run %s of pipeline %q is still %s: let it end, or cancel it", open[i].ID, p.Name, now)
+		return model.Errorf(model.Conflict, "run %s of pipeline %q is still %s: let it end, or cancel it",
+			open[i].ID, p.Name, now)
 	}
 	_, err := ControlPipeline(tx, open[i], VerbCancel)
 	return err
 }
 
-func (w World) addStep(tx *state.Tx, run *model.PipelineRunRow, stage string, step model.StepRow) (found model.Plan, err error) {
+func (w World) addStep(
+	tx *state.Tx, run *model.PipelineRunRow, stage string, step model.StepRow,
+) (found model.Plan, err error) {
 	added := model.RunStep{Stage: stage, Name: step.Name, State: model.RolloutPending}
 	if step.WebhookID != "" {
 		hook, err := w.webhookOf(tx.Untracked(), run, step.WebhookID)
@@ -124,7 +141,8 @@ func (w World) addStep(tx *state.Tx, run *model.PipelineRunRow, stage string, st
 
 // webhookOf returns a webhook that the author of a run may call. Errors: Forbidden, Conflict.
 func (w World) webhookOf(r state.Reader, run *model.PipelineRunRow, id string) (*model.WebhookRow, error) {
-	organization := &model.HostRow{Object: model.Object{OrgID: run.OrgID}} // without an environment and an id, the rights there count
+	// Without an environment and an id, the rights there count.
+	organization := &model.HostRow{Object: model.Object{OrgID: run.OrgID}}
 	if !w.may(r, run.Author, organization, model.RightOperate) {
 		return nil, model.Errorf(model.Forbidden, "%s may not call the webhooks of the organization", run.Author.Name)
 	}
@@ -192,7 +210,8 @@ func pipelineState(r state.Reader, run *model.PipelineRunRow) model.RolloutState
 	return model.RolloutRunning
 }
 
-// PipelineStateOf returns the state of a run of a pipeline, and whether it can still go on. The state is "" if the run does not exist.
+// PipelineStateOf returns the state of a run of a pipeline, and whether it can still go on. The state is "" if the run
+// does not exist.
 func PipelineStateOf(r state.Reader, orgID, id string) (now model.RolloutState, open bool) {
 	run, ok := state.Get[model.PipelineRunRow](r, model.RolloutKey(orgID, id))
 	if !ok {
@@ -221,8 +240,8 @@ func pipelineVerbs(r state.Reader, run *model.PipelineRunRow) []string {
 // canGoOn reports whether the rollout of a step that has failed has hosts to continue with.
 func (s status) canGoOn() bool { return s.Outcome == "" && (!s.inVain || s.planning) }
 
-// ControlPipeline is ControlRun for the run of a pipeline. VerbSkip leaves out the failed hosts of an orchestration, a failed webhook, or an
-// orchestration that was canceled or has skipped all hosts. Error: Conflict.
+// ControlPipeline is ControlRun for the run of a pipeline. VerbSkip leaves out the failed hosts of an orchestration, a
+// failed webhook, or an orchestration that was canceled or has skipped all hosts. Error: Conflict.
 func ControlPipeline(tx *state.Tx, old *model.PipelineRunRow, verb string) (*model.PipelineRunRow, error) {
 	view := tx.Before()
 	if verbs := pipelineVerbs(view, old); !slices.Contains(verbs, verb) {
@@ -305,7 +324,8 @@ func (v Viewer) GetPipelineRun(pipelineID, id string) (*model.PipelineRunRow, er
 	return run, nil
 }
 
-// MayPipeline reports whether the caller has the right to a verb at the organization, and for all rollouts that remain of a run.
+// MayPipeline reports whether the caller has the right to a verb at the organization, and for all rollouts that remain
+// of a run.
 func (v Viewer) MayPipeline(run *model.PipelineRunRow, verb string) bool {
 	return v.MayOperate("", "") && !slices.ContainsFunc(run.Steps[run.At:], func(step model.RunStep) bool {
 		ro, ok := state.Get[model.RolloutRow](v.State, model.RolloutKey(run.OrgID, step.Rollout))
@@ -332,9 +352,15 @@ func newestRunsFirst(runs []*model.PipelineRunRow) []*model.PipelineRunRow {
 // PipelineContext returns the document of a run of a pipeline. It names no hosts.
 func (v Viewer) PipelineContext(run *model.PipelineRunRow) model.PipelineContext {
 	doc := model.PipelineContext{
-		UUID: run.ID, Organization: lookup.OrganizationName(v.State, run.OrgID), Pipeline: run.Name, CreatedBy: run.Actor, Created: model.FormatTime(run.Created),
-		Progress: progress(pipelineState(v.State, run), run.Created, run.Ended),
-		Actions:  slices.DeleteFunc(pipelineVerbs(v.State, run), func(verb string) bool { return !v.MayPipeline(run, verb) }),
+		UUID:         run.ID,
+		Organization: lookup.OrganizationName(v.State, run.OrgID),
+		Pipeline:     run.Name,
+		CreatedBy:    run.Actor,
+		Created:      model.FormatTime(run.Created),
+		Progress:     progress(pipelineState(v.State, run), run.Created, run.Ended),
+		Actions: slices.DeleteFunc(pipelineVerbs(v.State, run), func(verb string) bool {
+			return !v.MayPipeline(run, verb)
+		}),
 	}
 	if run.Outcome == "" && run.Epoch < v.State.Epoch() {
 		doc.Reason = "the cluster was restored or began a new epoch: check that its next steps have not run meanwhile"
@@ -342,7 +368,11 @@ func (v Viewer) PipelineContext(run *model.PipelineRunRow) model.PipelineContext
 	for i, step := range run.Steps {
 		one := v.stepContext(run, step)
 		if i == 0 || run.Steps[i-1].Stage != step.Stage {
-			doc.Stages = append(doc.Stages, model.StageContext{Position: len(doc.Stages), Name: step.Stage, Progress: one.Progress})
+			doc.Stages = append(doc.Stages, model.StageContext{
+				Position: len(doc.Stages),
+				Name:     step.Stage,
+				Progress: one.Progress,
+			})
 		}
 		stage := &doc.Stages[len(doc.Stages)-1]
 		one.Position = len(stage.Steps)
@@ -365,8 +395,11 @@ func (v Viewer) PipelineContext(run *model.PipelineRunRow) model.PipelineContext
 
 func (v Viewer) stepContext(run *model.PipelineRunRow, step model.RunStep) model.StepContext {
 	doc := model.StepContext{
-		Name: step.Name, Webhook: step.Webhook, Orchestration: step.Orchestration, OrchestrationContext: step.Rollout,
-		Progress: progress(stepState(v.State, run, step), step.Started, step.Ended),
+		Name:                 step.Name,
+		Webhook:              step.Webhook,
+		Orchestration:        step.Orchestration,
+		OrchestrationContext: step.Rollout,
+		Progress:             progress(stepState(v.State, run, step), step.Started, step.Ended),
 	}
 	doc.Error = step.Error
 	if step.State == model.RolloutRunning && step.Rollout != "" && doc.Status == model.RunError {

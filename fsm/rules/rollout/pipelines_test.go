@@ -14,7 +14,8 @@ import (
 	"github.com/muster-hq/muster/fsm/state"
 )
 
-// release is a site with a pipeline: the orchestration deploy on h00, the webhook announce, and deploy on its own hosts.
+// release is a site with a pipeline: the orchestration deploy on h00, the webhook announce, and deploy on its own
+// hosts.
 type release struct {
 	*procedures
 	pipeline *model.PipelineRow
@@ -31,7 +32,8 @@ func newRelease(t *testing.T) *release {
 		{"name": "staging", "order": 10, "steps": [{"name": "try", "orchestration": "deploy", "orderedHostGroups": [{"hostGroup": {"name": "staging"}}]}]}]}`))
 	r.Must(err)
 	r.Do(func(tx *state.Tx) (err error) {
-		if _, err := orchestrate.Webhooks().CreateJSON(tx, r.Org, r.Org, []byte(`{"name": "announce", "serverName": "example.org"}`), true); err != nil {
+		if _, err := orchestrate.Webhooks().CreateJSON(tx, r.Org, r.Org,
+			[]byte(`{"name": "announce", "serverName": "example.org"}`), true); err != nil {
 			return err
 		}
 		r.pipeline, err = orchestrate.CreatePipeline(tx, r.Org, doc)
@@ -51,13 +53,17 @@ func (r *release) start(tx *state.Tx) error {
 
 // leader returns the duty with a fake webhook.
 func (r *release) leader() rollout.PipelineRunner {
-	return rollout.PipelineRunner{Store: r.DB, World: r.Runner().World, Call: func(_ context.Context, w *model.Webhook, _ string) (record model.DeliveryRecord) {
-		r.done = append(r.done, w.Name)
-		if slices.Contains(r.failing, w.Name) {
-			record.Error = "status 500"
-		}
-		return record
-	}}
+	return rollout.PipelineRunner{
+		Store: r.DB,
+		World: r.Runner().World,
+		Call: func(_ context.Context, w *model.Webhook, _ string) (record model.DeliveryRecord) {
+			r.done = append(r.done, w.Name)
+			if slices.Contains(r.failing, w.Name) {
+				record.Error = "status 500"
+			}
+			return record
+		},
+	}
 }
 
 // advance lets new leaders take steps until they wait, and reports whether there were any.
@@ -100,8 +106,12 @@ func TestPipelineWithFakeWebhookRunsItsStepsByOrder(t *testing.T) {
 	r := newRelease(t)
 	r.expectDone() // no orchestration begins before its turn
 	r.Refused(model.Conflict, "is still running", r.start)
-	r.Refused(model.Conflict, "is still open", func(tx *state.Tx) error { return orchestrate.DeletePipeline(tx, r.Org, r.pipeline.ID) })
-	r.Refused(model.Conflict, "is named by 1 pipeline", func(tx *state.Tx) error { return orchestrate.Webhooks().Delete(tx, r.Org, r.Org, "announce") })
+	r.Refused(model.Conflict, "is still open", func(tx *state.Tx) error {
+		return orchestrate.DeletePipeline(tx, r.Org, r.pipeline.ID)
+	})
+	r.Refused(model.Conflict, "is named by 1 pipeline", func(tx *state.Tx) error {
+		return orchestrate.Webhooks().Delete(tx, r.Org, r.Org, "announce")
+	})
 	r.Do(func(tx *state.Tx) error { // the run keeps its version
 		return rulestest.Err(orchestrate.UpdatePipeline(tx, r.Org, r.pipeline.ID, []byte(`{"stages": []}`)))
 	})
@@ -131,7 +141,8 @@ func TestPipelineWithFakeWebhookStopsAtEachFailure(t *testing.T) {
 	r.control(rollout.VerbRestart)
 	r.expect(model.RunError, "h00: deploy", "announce")
 	r.ExpectJSON(r.Viewer().PipelineContext(r.row()), `step production/tell: webhook announce: status 500`)
-	if stages := r.Viewer().PipelineContext(r.row()).Stages; stages[0].Status != model.RunStopped || stages[1].Status != model.RunError {
+	if stages := r.Viewer().PipelineContext(r.row()).Stages; stages[0].Status != model.RunStopped ||
+		stages[1].Status != model.RunError {
 		t.Errorf("the stages are %s", model.ToJSON(stages))
 	}
 	r.control(rollout.VerbRestart)
@@ -160,7 +171,15 @@ func TestPipelineWithFakeWebhookThatSkipsEverythingDoesNotSucceed(t *testing.T) 
 	r := newRelease(t)
 	r.failing = []string{"h00: deploy", "announce", "h03: deploy", "h01: deploy", "h02: deploy"}
 	// A step without a host that has succeeded must be skipped itself.
-	for _, done := range [][]string{{"h00: deploy"}, nil, {"announce"}, {"h03: deploy"}, {"h01: deploy"}, {"h02: deploy"}, nil} {
+	for _, done := range [][]string{
+		{"h00: deploy"},
+		nil,
+		{"announce"},
+		{"h03: deploy"},
+		{"h01: deploy"},
+		{"h02: deploy"},
+		nil,
+	} {
 		r.expect(model.RunError, done...)
 		r.control(rollout.VerbSkip)
 	}

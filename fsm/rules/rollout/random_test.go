@@ -17,9 +17,10 @@ const (
 	sequenceLength = 40
 )
 
-// TestRandomSequencesKeepThePromisesOfRollouts runs random operations against the rules, and checks the promises in model_test.go. It
-// prints a failing sequence in its shortest form. MUSTER_SEED runs one seed, and MUSTER_ROLLOUTS=10m adds random seeds for that time.
-// To cover a new feature, add to operations, and to the model what the feature promises.
+// TestRandomSequencesKeepThePromisesOfRollouts runs random operations against the rules, and checks the promises in
+// model_test.go. It prints a failing sequence in its shortest form. MUSTER_SEED runs one seed, and MUSTER_ROLLOUTS=10m
+// adds random seeds for that time. To cover a new feature, add to operations, and to the model what the feature
+// promises.
 func TestRandomSequencesKeepThePromisesOfRollouts(t *testing.T) {
 	t.Parallel()
 	if text := os.Getenv("MUSTER_SEED"); text != "" {
@@ -64,7 +65,10 @@ func tryMoves(t *testing.T, seed uint64, moves []move) {
 	if _, err := play(t, moves); err == nil {
 		return
 	}
-	log, err := play(t, shrink(moves, func(shorter []move) bool { _, err := play(t, shorter); return err != nil }))
+	log, err := play(t, shrink(moves, func(shorter []move) bool {
+		_, err := play(t, shorter)
+		return err != nil
+	}))
 	t.Fatalf("MUSTER_SEED=%d: %v\n%s", seed, err, strings.Join(log, "\n"))
 }
 
@@ -88,11 +92,25 @@ func randomMoves(seed uint64) (moves []move) {
 			weighted = append(weighted, slices.Repeat([]*operation{&op}, op.weight)...)
 		}
 	}
-	allWaves := []waves{{}, {}, {Batch: "1"}, {Batch: "1"}, {Batch: "50%"}, {Batch: "2", MaxFailures: 3}, {Batch: "2", Canary: "h02"}}
+	allWaves := []waves{
+		{},
+		{},
+		{Batch: "1"},
+		{Batch: "1"},
+		{Batch: "50%"},
+		{Batch: "2", MaxFailures: 3},
+		{Batch: "2", Canary: "h02"},
+	}
 	for i := range sequenceLength {
 		moves = append(moves, move{
-			op: weighted[random.IntN(len(weighted))], number: i + 1, host: random.IntN(machines), key: []string{"a", "a", "b"}[random.IntN(3)],
-			waves: allWaves[random.IntN(len(allWaves))], rollout: random.IntN(5) / 2, broken: random.IntN(4) == 0, deferred: random.IntN(6) == 0,
+			op:       weighted[random.IntN(len(weighted))],
+			number:   i + 1,
+			host:     random.IntN(machines),
+			key:      []string{"a", "a", "b"}[random.IntN(3)],
+			waves:    allWaves[random.IntN(len(allWaves))],
+			rollout:  random.IntN(5) / 2,
+			broken:   random.IntN(4) == 0,
+			deferred: random.IntN(6) == 0,
 		})
 	}
 	return moves

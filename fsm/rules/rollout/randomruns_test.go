@@ -15,7 +15,8 @@ import (
 // The promises of orchestrations are:
 //
 //   - The commands of a host run in their order, and one that has succeeded never runs again (checkCommand).
-//   - No host passes an earlier one, no more hosts are out than the batch allows, and a run that is paused or canceled begins nothing.
+//   - No host passes an earlier one, no more hosts are out than the batch allows, and a run that is paused or canceled
+//     begins nothing.
 //   - A host that has succeeded has run all its commands (checkRunsComplete).
 
 // withRuns adds runs of orchestrations to a sequence, which otherwise stays as it is.
@@ -40,11 +41,21 @@ func withRuns(seed uint64, moves []move) (all []move) {
 // startRun runs an orchestration that takes each host out at h00, restarts its service, and lets it put itself back.
 func (f *fleet) startRun(m move) error {
 	command := func(step, on string) model.OperationRow {
-		return model.OperationRow{OperationAction: model.OperationAction{Action: "command", Host: on, HostCommand: model.HostCommand{Argv: []string{step, "${_host.name}"}}}}
+		return model.OperationRow{OperationAction: model.OperationAction{
+			Action:      "command",
+			Host:        on,
+			HostCommand: model.HostCommand{Argv: []string{step, "${_host.name}"}},
+		}}
 	}
-	o := &model.OrchestrationRow{Object: model.Object{ID: "roll", OrgID: f.Org, Name: "roll"}, Operations: []model.OperationRow{
-		command("out", "Default/h00"), {AppID: f.AppID, ServiceAction: &model.ServiceAction{Name: "nginx", Action: "RESTART"}}, command("in", ""),
-	}}
+	o := &model.OrchestrationRow{
+		Object: model.Object{ID: "roll", OrgID: f.Org, Name: "roll"},
+		Operations: []model.OperationRow{
+			command("out", "Default/h00"), {
+				AppID:         f.AppID,
+				ServiceAction: &model.ServiceAction{Name: "nginx", Action: "RESTART"},
+			}, command("in", ""),
+		},
+	}
 	m.waves.Canary = ""
 	req := rollout.RunRequest{Orchestration: o, Waves: m.waves}
 	for _, name := range slices.Backward(f.everyHost) {
@@ -64,7 +75,10 @@ func (f *fleet) restartRun(m move) error {
 	for _, id := range slices.Backward(f.rollouts) {
 		if ro := f.Rollout(id); ro.Orchestration != nil {
 			verb := map[bool]string{false: rollout.VerbRestart, true: rollout.VerbSkip}[m.broken]
-			accepted, err := f.try(verb+" "+f.nameOf(id), func(tx *state.Tx) error { _, err := rollout.ControlRun(tx, ro, verb); return err })
+			accepted, err := f.try(verb+" "+f.nameOf(id), func(tx *state.Tx) error {
+				_, err := rollout.ControlRun(tx, ro, verb)
+				return err
+			})
 			f.paused[id] = f.paused[id] && !accepted
 			return err
 		}
@@ -72,7 +86,8 @@ func (f *fleet) restartRun(m move) error {
 	return nil
 }
 
-// runCommands lets each agent that is online run the commands that it is granted. The last one fails on a machine with a broken value.
+// runCommands lets each agent that is online run the commands that it is granted. The last one fails on a machine with
+// a broken value.
 func (f *fleet) runCommands() error {
 	view := f.DB.Local()
 	open := state.List[model.ExecutionRow](view, model.OpenExecutions)

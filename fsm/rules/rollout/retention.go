@@ -20,15 +20,17 @@ const (
 	cleanEvery   = 10 * time.Minute
 )
 
-// Cleaner deletes what is no longer kept of rollouts. It reads those of an organization again only if they have changed, or one has
-// reached an age. The zero value is ready. It is for one term of leadership, and not safe for concurrent use.
+// Cleaner deletes what is no longer kept of rollouts. It reads those of an organization again only if they have
+// changed, or one has reached an age. The zero value is ready. It is for one term of leadership, and not safe for
+// concurrent use.
 type Cleaner struct {
 	at        state.Position       // of the last call
 	due       map[string]time.Time // by organization: when something of a rollout is to be deleted
 	outputDue time.Time
 }
 
-// DeleteOld deletes the rollouts that have ended and are too old or too many. It returns how many, and when to call it again.
+// DeleteOld deletes the rollouts that have ended and are too old or too many. It returns how many, and when to call it
+// again.
 func (c *Cleaner) DeleteOld(ctx context.Context, store orchestrate.Store) (deleted int, next time.Duration, err error) {
 	view, err := store.View(ctx)
 	if err != nil {
@@ -44,7 +46,8 @@ func (c *Cleaner) DeleteOld(ctx context.Context, store orchestrate.Store) (delet
 	for _, orgID := range state.Keys[model.OrganizationRow](view, model.AllOrganizations) {
 		at, has := c.due[orgID]
 		all := model.ObjectsOf(orgID)
-		if (has && !view.Now().Before(at)) || state.RangeChanged[model.RolloutRow](changed, all) || state.RangeChanged[model.PipelineRunRow](changed, all) {
+		if (has && !view.Now().Before(at)) || state.RangeChanged[model.RolloutRow](changed, all) ||
+			state.RangeChanged[model.PipelineRunRow](changed, all) {
 			var n int
 			n, at, err = deleteOldOf(ctx, store, view, orgID)
 			deleted += n
@@ -61,9 +64,11 @@ func (c *Cleaner) DeleteOld(ctx context.Context, store orchestrate.Store) (delet
 	return deleted, cleanEvery, nil
 }
 
-// deleteOldOf deletes the old rollouts of an organization, and the earlier descriptions of all but its recent edits. It returns the
-// number of deleted rollouts, and when the next is due, or zero.
-func deleteOldOf(ctx context.Context, store orchestrate.Store, view *state.View, orgID string) (deleted int, due time.Time, err error) {
+// deleteOldOf deletes the old rollouts of an organization, and the earlier descriptions of all but its recent edits. It
+// returns the number of deleted rollouts, and when the next is due, or zero.
+func deleteOldOf(
+	ctx context.Context, store orchestrate.Store, view *state.View, orgID string,
+) (deleted int, due time.Time, err error) {
 	if due, err = deleteOldPipelineRuns(ctx, store, view, orgID); err != nil {
 		return 0, due, err
 	}
@@ -107,7 +112,10 @@ func deleteOldOf(ctx context.Context, store orchestrate.Store, view *state.View,
 			continue
 		}
 		for more := true; more; {
-			if err := store.Update(ctx, func(tx *state.Tx) error { more = deleteSome(tx, ro.Key()); return nil }); err != nil {
+			if err := store.Update(ctx, func(tx *state.Tx) error {
+				more = deleteSome(tx, ro.Key())
+				return nil
+			}); err != nil {
 				return deleted, due, fmt.Errorf("delete rollout %s: %w", ro.Key(), err)
 			}
 		}

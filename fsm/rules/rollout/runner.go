@@ -33,7 +33,8 @@ const (
 	maxIdle    = time.Hour
 )
 
-// Runner is the leader's duty for rollouts and maintenance windows. All its progress is in rows, so the next leader continues.
+// Runner is the leader's duty for rollouts and maintenance windows. All its progress is in rows, so the next leader
+// continues.
 type Runner struct {
 	Store orchestrate.Store
 	World World
@@ -51,7 +52,11 @@ func (u Runner) Run(ctx context.Context) error {
 }
 
 // repeatSteps calls step whenever it may have work, until ctx ends.
-func repeatSteps(ctx context.Context, step func(context.Context, *state.WatchSet) (time.Duration, error), report func(error)) {
+func repeatSteps(
+	ctx context.Context,
+	step func(context.Context, *state.WatchSet) (time.Duration, error),
+	report func(error),
+) {
 	for ctx.Err() == nil {
 		ws := state.NewWatchSet()
 		start := time.Now()
@@ -70,8 +75,8 @@ func repeatSteps(ctx context.Context, step func(context.Context, *state.WatchSet
 	}
 }
 
-// Step makes one commit for each organization, for its oldest rollout that can continue. It returns how long there is nothing to do
-// unless something in ws changes. An error of one rollout delays only those that take turns with it.
+// Step makes one commit for each organization, for its oldest rollout that can continue. It returns how long there is
+// nothing to do unless something in ws changes. An error of one rollout delays only those that take turns with it.
 func (u Runner) Step(ctx context.Context, ws *state.WatchSet) (idle time.Duration, err error) {
 	view, err := u.Store.View(ctx)
 	if err != nil {
@@ -86,7 +91,8 @@ func (u Runner) Step(ctx context.Context, ws *state.WatchSet) (idle time.Duratio
 	slices.SortStableFunc(active, func(a, b *model.RolloutRow) int { return min(a.Unlisted, 1) - min(b.Unlisted, 1) })
 	for _, ro := range slices.Backward(active) {
 		shares := func(other *model.RolloutRow) bool { return ro.Halt == "" && ro.Unlisted == 0 && sharesEdit(ro, other) }
-		if served[ro.OrgID] || !lookup.OrganizationThere(view, ro.OrgID) || lookup.Suspended(view, ro.OrgID) || slices.ContainsFunc(unknown, shares) {
+		if served[ro.OrgID] || !lookup.OrganizationThere(view, ro.OrgID) || lookup.Suspended(view, ro.OrgID) ||
+			slices.ContainsFunc(unknown, shares) {
 			continue
 		}
 		var wait time.Duration
@@ -177,7 +183,8 @@ func overLimit(err error) bool {
 	return model.CodeOf(err) == model.TooLarge || model.CodeOf(err) == model.Forbidden
 }
 
-// apply writes a step. It leaves out what has changed since the view on which it was decided, so no host gets its turn twice.
+// apply writes a step. It leaves out what has changed since the view on which it was decided, so no host gets its turn
+// twice.
 func (s step) apply(tx *state.Tx, decided *state.View) error {
 	// The transaction may run again.
 	own := *s.rollout
@@ -204,11 +211,13 @@ func (s step) apply(tx *state.Tx, decided *state.View) error {
 		}
 	}
 	if ro.Halt == model.RolloutStopped && old.Halt == "" {
-		if err := notify.Organization(tx, model.NoticeError, ro.OrgID, "rollout "+ro.ID, ro.Title+" has stopped: "+ro.Reason); err != nil {
+		if err := notify.Organization(tx, model.NoticeError, ro.OrgID, "rollout "+ro.ID,
+			ro.Title+" has stopped: "+ro.Reason); err != nil {
 			return err
 		}
 	}
-	if !actionOf(ro).reversible && reflect.DeepEqual(old, ro) { // a revert must conflict with each further host that it would miss
+	// A revert must conflict with each further host that it would miss.
+	if !actionOf(ro).reversible && reflect.DeepEqual(old, ro) {
 		return nil
 	}
 	return state.Put(tx, ro)
@@ -266,5 +275,6 @@ func (w World) listHosts(tx *state.Tx, key string) error {
 func (w World) idle(view *state.View, ro model.RolloutRow, hostID string) bool {
 	trial := state.DryRun(view, ro.Actor)
 	_, err := w.carryOut(trial, &ro, hostID)
-	return isSkip(err) || (err == nil && !actionOf(&ro).noAgent && !actionOf(&ro).executes() && orchestrate.ChangedHosts(trial) == 0)
+	return isSkip(err) ||
+		(err == nil && !actionOf(&ro).noAgent && !actionOf(&ro).executes() && orchestrate.ChangedHosts(trial) == 0)
 }

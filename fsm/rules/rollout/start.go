@@ -1,5 +1,5 @@
-// Package rollout takes writes to their hosts in waves, carries out actions on selections of hosts, and reports the progress of both.
-// See DESIGN.md.
+// Package rollout takes writes to their hosts in waves, carries out actions on selections of hosts, and reports the
+// progress of both. See DESIGN.md.
 package rollout
 
 import (
@@ -25,9 +25,12 @@ const (
 	maxRefused     = 10       // hosts that refuse an action before the request is refused as invalid
 )
 
-// Start stores the rollout of an action on hosts, which the caller has checked the rights for. The Runner carries it out. In a dry run,
-// Start does so itself for the first hosts, and returns what it found. Errors: Invalid, Conflict (too many rollouts are open).
-func (w World) Start(tx *state.Tx, orgID string, req model.ActionRequest, hosts []*model.HostRow, waves model.Waves) (*model.RolloutRow, model.Plan, error) {
+// Start stores the rollout of an action on hosts, which the caller has checked the rights for. The Runner carries it
+// out. In a dry run, Start does so itself for the first hosts, and returns what it found. Errors: Invalid, Conflict
+// (too many rollouts are open).
+func (w World) Start(
+	tx *state.Tx, orgID string, req model.ActionRequest, hosts []*model.HostRow, waves model.Waves,
+) (*model.RolloutRow, model.Plan, error) {
 	ro := orchestrate.NewRollout(tx, orgID)
 	ro.Subjects = req.Subjects()
 	ro.Action = &req.HostAction
@@ -63,7 +66,9 @@ func idsOf(hosts []*model.HostRow) []string {
 	return ids
 }
 
-func (w World) start(tx *state.Tx, ro *model.RolloutRow, hosts []*model.HostRow, waves model.Waves) (found model.Plan, err error) {
+func (w World) start(
+	tx *state.Tx, ro *model.RolloutRow, hosts []*model.HostRow, waves model.Waves,
+) (found model.Plan, err error) {
 	if n := len(state.Keys[model.RolloutRow](tx.Before(), model.ActiveRolloutsOf(ro.OrgID))); n >= maxActive {
 		return found, model.Errorf(model.Conflict, "the organization has %d open rollouts: wait for some, or cancel them", n)
 	}
@@ -97,7 +102,8 @@ func (w World) start(tx *state.Tx, ro *model.RolloutRow, hosts []*model.HostRow,
 	return found, state.Put(tx, ro)
 }
 
-// try carries an action out in a dry run, until one host accepts it. So a mistake in the request is its error, not that of each host.
+// try carries an action out in a dry run, until one host accepts it. So a mistake in the request is its error, not that
+// of each host.
 func (w World) try(tx *state.Tx, ro *model.RolloutRow, ids []string, canary string) error {
 	trial := state.DryRun(tx.Before(), tx.Actor())
 	if canary != "" {
@@ -189,13 +195,15 @@ func (a Action) checkNames(arguments map[string]json.RawMessage) error {
 	}
 	for _, name := range slices.Sorted(maps.Keys(arguments)) {
 		if !slices.Contains(names, name) {
-			return model.Errorf(model.Invalid, "the action %s has no argument %.40q: it takes %s", a.Name, name, cmp.Or(strings.Join(names, ", "), "none"))
+			return model.Errorf(model.Invalid, "the action %s has no argument %.40q: it takes %s",
+				a.Name, name, cmp.Or(strings.Join(names, ", "), "none"))
 		}
 	}
 	return nil
 }
 
-// describe returns the title of an action. It contains no value of a setting. Error: Invalid (the action or its arguments).
+// describe returns the title of an action. It contains no value of a setting. Error: Invalid (the action or its
+// arguments).
 func describe(a *model.HostAction) (string, error) {
 	def, err := ActionNamed(a.Action)
 	if err != nil {
@@ -215,7 +223,8 @@ func describe(a *model.HostAction) (string, error) {
 		_ = json.Unmarshal(given[arg.Name], &value) // titles have only strings
 		switch {
 		case arg.Values != nil && (arg.Required || given[arg.Name] != nil) && !slices.Contains(arg.Values, value):
-			return "", model.Errorf(model.Invalid, "%s is %.40q: give one of %s", arg.Name, value, strings.Join(arg.Values, ", "))
+			return "", model.Errorf(model.Invalid, "%s is %.40q: give one of %s",
+				arg.Name, value, strings.Join(arg.Values, ", "))
 		case arg.Required && given[arg.Name] == nil:
 			return "", model.Errorf(model.Invalid, "%s is missing: the action %s needs it", arg.Name, a.Action)
 		}
@@ -266,11 +275,14 @@ func validate(r state.Reader, orgID string, a *model.HostAction) error {
 	case len(model.ToJSON(inRow)) > maxActionBytes && a.Action == ActionCommand:
 		return model.Errorf(model.Invalid, "the arguments are larger than %d bytes: send a script", maxActionBytes)
 	case len(model.ToJSON(inRow)) > maxActionBytes:
-		return model.Errorf(model.Invalid, "the action is larger than %d bytes: set large values on the environment or a host group", maxActionBytes)
+		return model.Errorf(model.Invalid,
+			"the action is larger than %d bytes: set large values on the environment or a host group", maxActionBytes)
 	case slices.ContainsFunc(a.Settings, func(s model.Setting) bool { return s.Hosts != "" || s.Sealed != "" }):
-		return model.Errorf(model.Invalid, "settings: an action takes no list of hosts and no sealed value: set it at a role or an environment")
+		return model.Errorf(model.Invalid,
+			"settings: an action takes no list of hosts and no sealed value: set it at a role or an environment")
 	case slices.ContainsFunc(a.Settings, func(s model.Setting) bool { return s.Link != "" }):
-		return model.Errorf(model.Invalid, "settings: links cannot be set on a selection: set them on the environment or a host group")
+		return model.Errorf(model.Invalid,
+			"settings: links cannot be set on a selection: set them on the environment or a host group")
 	}
 	if _, err := rebootArguments(a); err != nil {
 		return err
@@ -287,7 +299,8 @@ func validate(r state.Reader, orgID string, a *model.HostAction) error {
 	}
 	app, err := lookup.ByName[model.ApplicationRow](r, orgID, origin.Application)
 	if err != nil {
-		return model.Errorf(model.Invalid, "application %.80q does not exist: see muster application list", origin.Application)
+		return model.Errorf(model.Invalid, "application %.80q does not exist: see muster application list",
+			origin.Application)
 	}
 	if a.Resource != "" && !app.Document.IsTemplate() && app.Document.Resource(origin.Type, origin.Name) == nil {
 		return model.Errorf(model.Invalid, "application %q has no resource %.200q", app.Name, origin.Type+"/"+origin.Name)

@@ -16,9 +16,12 @@ type trigger struct {
 	reaches func(*model.HostRow) bool
 }
 
-// Trigger starts each orchestration once whose handlers name a setting that a request changes, on those of its hosts that have the setting.
-// write is the rollout of the request, or nil; the runs begin after it. The errors are those of StartRun.
-func (w World) Trigger(tx *state.Tx, orgID string, write *model.RolloutRow, author model.JobActor) (runs []*model.RolloutRow, err error) {
+// Trigger starts each orchestration once whose handlers name a setting that a request changes, on those of its hosts
+// that have the setting. write is the rollout of the request, or nil; the runs begin after it. The errors are those of
+// StartRun.
+func (w World) Trigger(
+	tx *state.Tx, orgID string, write *model.RolloutRow, author model.JobActor,
+) (runs []*model.RolloutRow, err error) {
 	r := tx.Untracked()
 	triggers := changedSettings(tx, write)
 	if len(triggers) == 0 {
@@ -66,7 +69,8 @@ func (w World) Impact(r state.Reader, owner model.Owner, key string, actor model
 			}
 		}
 		for i, op := range o.Operations {
-			impact.Orchestration.Operations = append(impact.Orchestration.Operations, op.Document(i, lookup.ApplicationName(r, op.AppID)))
+			impact.Orchestration.Operations = append(impact.Orchestration.Operations,
+				op.Document(i, lookup.ApplicationName(r, op.AppID)))
 		}
 		if len(impact.Hosts) > 0 {
 			all = append(all, impact)
@@ -77,11 +81,16 @@ func (w World) Impact(r state.Reader, owner model.Owner, key string, actor model
 
 // triggerable returns the orchestrations with handlers and operations, by name.
 func triggerable(r state.Reader, orgID string) []*model.OrchestrationRow {
-	all := slices.DeleteFunc(state.List[model.OrchestrationRow](r, model.TriggeredOf(orgID)), func(o *model.OrchestrationRow) bool { return len(o.Operations) == 0 })
+	all := slices.DeleteFunc(state.List[model.OrchestrationRow](r, model.TriggeredOf(orgID)),
+		func(o *model.OrchestrationRow) bool {
+			return len(o.Operations) == 0
+		})
 	return lookup.SortedByName(all, func(o *model.OrchestrationRow) string { return o.Name })
 }
 
-func (w World) triggeredHosts(r state.Reader, o *model.OrchestrationRow, all []trigger, actor model.JobActor) ([]*model.HostRow, error) {
+func (w World) triggeredHosts(
+	r state.Reader, o *model.OrchestrationRow, all []trigger, actor model.JobActor,
+) ([]*model.HostRow, error) {
 	own := slices.DeleteFunc(slices.Clone(all), func(t trigger) bool { return !o.TriggeredBy(t.key) })
 	if len(own) == 0 {
 		return nil, nil
@@ -92,7 +101,8 @@ func (w World) triggeredHosts(r state.Reader, o *model.OrchestrationRow, all []t
 	}), err
 }
 
-// changedSettings returns the settings whose values a transaction changes, or that the action which it begins is to change.
+// changedSettings returns the settings whose values a transaction changes, or that the action which it begins is to
+// change.
 func changedSettings(tx *state.Tx, write *model.RolloutRow) (all []trigger) {
 	r := tx.Untracked()
 	if write != nil && write.Action != nil {
@@ -105,11 +115,16 @@ func changedSettings(tx *state.Tx, write *model.RolloutRow) (all []trigger) {
 			selected[id] = true
 		}
 		return []trigger{{write.Action.Key, func(h *model.HostRow) bool {
-			return selected[h.ID] && !(&target{tx: state.DryRun(tx.Before(), tx.Actor()), host: h, HostAction: *write.Action}).needsNothing()
+			return selected[h.ID] && !(&target{
+				tx:         state.DryRun(tx.Before(), tx.Actor()),
+				host:       h,
+				HostAction: *write.Action,
+			}).needsNothing()
 		}}}
 	}
 	for _, c := range state.Changed[model.SettingRow](tx) {
-		if c.Old == nil || c.New == nil || !bytes.Equal(c.Old.Value, c.New.Value) || c.Old.Link != c.New.Link || c.Old.Property != c.New.Property {
+		if c.Old == nil || c.New == nil || !bytes.Equal(c.Old.Value, c.New.Value) ||
+			c.Old.Link != c.New.Link || c.Old.Property != c.New.Property {
 			s := cmp.Or(c.New, c.Old)
 			all = append(all, trigger{s.Name, below(r, s.Owner)})
 		}

@@ -60,7 +60,8 @@ func (w World) nextOperation(r state.Reader, s status) (step, bool) {
 
 func cancelTurn(tx *state.Tx, _ *model.RolloutRow, row *model.RolloutHostRow) error {
 	done := len(row.Turn.Begun)
-	return agents.EndRolloutHost(tx, row, model.RolloutCanceled, fmt.Sprintf("it has done %d of %d operations", done, done+row.Turn.Left))
+	return agents.EndRolloutHost(tx, row, model.RolloutCanceled,
+		fmt.Sprintf("it has done %d of %d operations", done, done+row.Turn.Left))
 }
 
 // afterTrigger lets a run begin once the write that has triggered it has reached its hosts.
@@ -80,7 +81,8 @@ func afterTrigger(r state.Reader, ro model.RolloutRow) step {
 		run.After = write.ReplacedBy
 	case now == model.RolloutFailed:
 		ro.Halt = model.RolloutStopped
-		ro.Reason = "rollout " + id + " of the setting that triggers it has failed: repair that and resume this one, or cancel it"
+		ro.Reason = "rollout " + id +
+			" of the setting that triggers it has failed: repair that and resume this one, or cancel it"
 	case now != model.RolloutSucceeded:
 		ro.Halt = model.RolloutCanceled
 		ro.Outcome = model.RolloutCanceled
@@ -117,7 +119,8 @@ func (w World) beginTurn(tx *state.Tx, ro *model.RolloutRow, row *model.RolloutH
 			return agents.EndRolloutHost(tx, row, model.RolloutSkipped, err.Error())
 		}
 		if moved(tx, row) {
-			return agents.EndRolloutHost(tx, row, model.RolloutCanceled, "it has moved to another environment since it was selected")
+			return agents.EndRolloutHost(tx, row, model.RolloutCanceled,
+				"it has moved to another environment since it was selected")
 		}
 		row.Started = tx.Now()
 		if ro.Clearance.Approved {
@@ -140,7 +143,8 @@ func (w World) beginTurn(tx *state.Tx, ro *model.RolloutRow, row *model.RolloutH
 	// What is known to fail later fails now, before the host is out of service.
 	for i, op := range ro.Orchestration.Operations[len(turn.Begun):] {
 		if _, _, err := w.prepare(tx.Untracked(), ro, op, row.HostID); err != nil {
-			return agents.EndRolloutHost(tx, row, model.RolloutFailed, fmt.Sprintf("operation %d cannot run: %s", len(turn.Begun)+i+1, err))
+			return agents.EndRolloutHost(tx, row, model.RolloutFailed,
+				fmt.Sprintf("operation %d cannot run: %s", len(turn.Begun)+i+1, err))
 		}
 	}
 	return w.operate(tx, ro, row)
@@ -154,7 +158,8 @@ func (w World) operate(tx *state.Tx, ro *model.RolloutRow, row *model.RolloutHos
 		}
 		if turn.Commands != "" && turn.Commands != commandsDigest(tx.Untracked(), ro.Orchestration, row.HostID) {
 			return agents.EndRolloutHost(tx, row, model.RolloutFailed,
-				"its name, environment or labels make other commands than were approved: restore them and continue, or start a new run")
+				"its name, environment or labels make other commands than were approved: restore them and continue, "+
+					"or start a new run")
 		}
 		op := ro.Orchestration.Operations[len(turn.Begun)]
 		turn.Begun = append(turn.Begun, model.OperationResult{State: model.RolloutRunning, Started: tx.Now()})
@@ -180,7 +185,9 @@ func (w World) operate(tx *state.Tx, ro *model.RolloutRow, row *model.RolloutHos
 			return enlistCaused(tx, ro, row)
 		}
 	}
-	if !slices.ContainsFunc(row.Turn.Begun, func(op model.OperationResult) bool { return op.State != model.RolloutSkipped }) {
+	if !slices.ContainsFunc(row.Turn.Begun, func(op model.OperationResult) bool {
+		return op.State != model.RolloutSkipped
+	}) {
 		return agents.EndRolloutHost(tx, row, model.RolloutSkipped, row.Turn.Begun[0].Reason)
 	}
 	return agents.EndRolloutHost(tx, row, model.RolloutSucceeded, "")
@@ -215,8 +222,11 @@ func enrolled(r state.Reader, orgID, hostID string) (*model.HostRow, error) {
 	return h, nil
 }
 
-// prepare returns the action of an operation in the turn of a host, and the host that does it. The error is never a skip.
-func (w World) prepare(r state.Reader, ro *model.RolloutRow, op model.RunOperation, hostID string) (a model.HostAction, on *model.HostRow, err error) {
+// prepare returns the action of an operation in the turn of a host, and the host that does it. The error is never a
+// skip.
+func (w World) prepare(
+	r state.Reader, ro *model.RolloutRow, op model.RunOperation, hostID string,
+) (a model.HostAction, on *model.HostRow, err error) {
 	h, err := enrolled(r, ro.OrgID, hostID)
 	if err != nil {
 		return a, nil, model.Errorf(model.Conflict, "%s", err.Error())
@@ -229,7 +239,8 @@ func (w World) prepare(r state.Reader, ro *model.RolloutRow, op model.RunOperati
 	case !w.may(r, author, h, model.RightOperate):
 		return a, nil, model.Errorf(model.Forbidden, "%s may no longer change the host", author.Name)
 	case op.Executes() && !w.mayExecute(r, author, on):
-		return a, nil, model.Errorf(model.Forbidden, "%s may no longer run commands on %s", author.Name, cmp.Or(op.Host, "the host"))
+		return a, nil, model.Errorf(model.Forbidden, "%s may no longer run commands on %s",
+			author.Name, cmp.Or(op.Host, "the host"))
 	}
 	a = actionOfOperation(r, op.OperationRow)
 	if op.AppID != "" && a.Application == "" {
@@ -243,7 +254,8 @@ func (w World) may(r state.Reader, actor model.JobActor, h *model.HostRow, right
 	return w.May != nil && w.May(r, actor, h, right)
 }
 
-// interpolate puts the values of a host into arguments. Labels that rules derive from facts are not among them. Error: Invalid.
+// interpolate puts the values of a host into arguments. Labels that rules derive from facts are not among them. Error:
+// Invalid.
 func interpolate(r state.Reader, argv []string, h *model.HostRow) ([]string, error) {
 	return model.Interpolate(argv, func(name string) (string, bool) {
 		switch name {
@@ -266,13 +278,20 @@ func actionOfOperation(r state.Reader, op model.OperationRow) model.HostAction {
 		return model.HostAction{Action: op.Action, Security: op.Security, Reboot: op.Reboot, Restart: op.Restart, For: op.For}
 	case op.ServiceAction != nil:
 		verb := strings.ToLower(op.ServiceAction.Action)
-		return model.HostAction{Action: "service", Application: lookup.ApplicationName(r, op.AppID), Name: op.ServiceAction.Name, Verb: verb}
+		return model.HostAction{
+			Action:      "service",
+			Application: lookup.ApplicationName(r, op.AppID),
+			Name:        op.ServiceAction.Name,
+			Verb:        verb,
+		}
 	}
 	return model.HostAction{Action: "handler", Application: lookup.ApplicationName(r, op.AppID), Handler: *op.Handler}
 }
 
 // carryOutOperation is carryOut for an operation. It returns its action, whose command is still to be started.
-func (w World) carryOutOperation(tx *state.Tx, ro *model.RolloutRow, op model.RunOperation, hostID string) (model.HostAction, error) {
+func (w World) carryOutOperation(
+	tx *state.Tx, ro *model.RolloutRow, op model.RunOperation, hostID string,
+) (model.HostAction, error) {
 	a, on, err := w.prepare(tx.Untracked(), ro, op, hostID)
 	if err != nil {
 		return a, err
@@ -293,7 +312,9 @@ func (w World) carryOutOperation(tx *state.Tx, ro *model.RolloutRow, op model.Ru
 }
 
 // tryOperations carries all operations out on a host in a dry run, up to the first that fails.
-func (w World) tryOperations(tx *state.Tx, ro *model.RolloutRow, hostID string) (tried []model.OperationProgress, err error) {
+func (w World) tryOperations(
+	tx *state.Tx, ro *model.RolloutRow, hostID string,
+) (tried []model.OperationProgress, err error) {
 	if !tx.IsDryRun() {
 		return nil, errors.New("the operations of an orchestration cannot be carried out at once")
 	}
@@ -303,7 +324,11 @@ func (w World) tryOperations(tx *state.Tx, ro *model.RolloutRow, hostID string) 
 	var skipped []error
 	for i, op := range ro.Orchestration.Operations {
 		a, err := w.carryOutOperation(tx, ro, op, hostID)
-		doc := model.OperationProgress{Position: i, Title: op.Title, Progress: progress(model.RolloutPending, time.Time{}, time.Time{})}
+		doc := model.OperationProgress{
+			Position: i,
+			Title:    op.Title,
+			Progress: progress(model.RolloutPending, time.Time{}, time.Time{}),
+		}
 		switch {
 		case isSkip(err):
 			doc.Progress = progress(model.RolloutSkipped, time.Time{}, time.Time{})

@@ -79,13 +79,15 @@ func (w World) nextWork(r state.Reader, s status) step {
 
 // cancellation withdraws what was not sent yet.
 func (s status) cancellation(r state.Reader) step {
-	if successor, ok := state.Get[model.RolloutRow](r, model.RolloutKey(s.OrgID, s.ReplacedBy)); ok && planning(r, successor) {
+	if successor, ok := state.Get[model.RolloutRow](r, model.RolloutKey(s.OrgID, s.ReplacedBy)); ok &&
+		planning(r, successor) {
 		return step{} // it takes over changes that would be withdrawn
 	}
 	ro := *s.RolloutRow
 	rows := s.where(func(row *model.RolloutHostRow) bool {
 		_, waits := unclaimed(r, row)
-		return waits || s.stateOf(row) == model.RolloutPending || (row.State == model.RolloutRunning && slices.ContainsFunc(agents.ChangesOf(r, row), unsent))
+		return waits || s.stateOf(row) == model.RolloutPending ||
+			(row.State == model.RolloutRunning && slices.ContainsFunc(agents.ChangesOf(r, row), unsent))
 	})
 	if len(rows) == 0 {
 		ro.Halt = ""
@@ -111,7 +113,9 @@ func (w World) nextWave(r state.Reader, s status) step {
 	if busy {
 		return step{}
 	}
-	if rows := s.where(func(row *model.RolloutHostRow) bool { return s.watches(row) && brokenService(r, row) != "" }); len(rows) > 0 {
+	if rows := s.where(func(row *model.RolloutHostRow) bool {
+		return s.watches(row) && brokenService(r, row) != ""
+	}); len(rows) > 0 {
 		return step{rollout: &ro, rows: rows, each: failForService}
 	}
 	if limit != "" && ro.Halt == "" {
@@ -137,28 +141,32 @@ func (w World) nextWave(r state.Reader, s status) step {
 	return step{rollout: &ro, rows: rows, each: w.release}
 }
 
-// sharesEdit reports whether two rollouts edit the same application or setting, take the same edit to hosts, or run the same orchestration.
+// sharesEdit reports whether two rollouts edit the same application or setting, take the same edit to hosts, or run the
+// same orchestration.
 func sharesEdit(a, b *model.RolloutRow) bool {
 	inB := func(id string) bool { return id == b.ID || slices.Contains(b.Carries, id) }
 	return a.Edit.Overlaps(b.Edit) || inB(a.ID) || slices.ContainsFunc(a.Carries, inB) || sameOrchestration(a, b)
 }
 
-// siblingAtWork reports whether hosts are working on a wave of a rollout that shares an edit with s. Such rollouts take turns, so that
-// their batches do not add up.
+// siblingAtWork reports whether hosts are working on a wave of a rollout that shares an edit with s. Such rollouts take
+// turns, so that their batches do not add up.
 func (s status) siblingAtWork(r state.Reader) bool {
-	return slices.ContainsFunc(state.List[model.RolloutRow](r, model.ActiveRolloutsOf(s.OrgID)), func(ro *model.RolloutRow) bool {
-		if ro.ID == s.ID || ro.Wave == 0 || !sharesEdit(s.RolloutRow, ro) {
-			return false
-		}
-		other := load(r, ro)
-		return slices.ContainsFunc(other.in(model.RolloutRunning), func(row *model.RolloutHostRow) bool {
-			first := agents.FirstOpen(r, row.HostID)
-			return sameOrchestration(s.RolloutRow, ro) || checkWaits(row) != "" || (first != nil && (!unsent(first) || other.Halt == "") && other.waitsFor(r, row) == "")
+	return slices.ContainsFunc(state.List[model.RolloutRow](r, model.ActiveRolloutsOf(s.OrgID)),
+		func(ro *model.RolloutRow) bool {
+			if ro.ID == s.ID || ro.Wave == 0 || !sharesEdit(s.RolloutRow, ro) {
+				return false
+			}
+			other := load(r, ro)
+			return slices.ContainsFunc(other.in(model.RolloutRunning), func(row *model.RolloutHostRow) bool {
+				first := agents.FirstOpen(r, row.HostID)
+				return sameOrchestration(s.RolloutRow, ro) || checkWaits(row) != "" ||
+					(first != nil && (!unsent(first) || other.Halt == "") && other.waitsFor(r, row) == "")
+			})
 		})
-	})
 }
 
-// retriesNow reports whether a failed host is to be retried and can begin. Until then it counts as failed, and delays no other host.
+// retriesNow reports whether a failed host is to be retried and can begin. Until then it counts as failed, and delays
+// no other host.
 func (s status) retriesNow(r state.Reader, row *model.RolloutHostRow) bool {
 	return s.retries(row) && s.waitsFor(r, row) == ""
 }
@@ -213,7 +221,8 @@ func (s status) wavesOf(row *model.RolloutHostRow) (group string, waves model.Wa
 	return "", s.Waves
 }
 
-// awaited returns the running hosts that the next wave waits for: all but the unreachable ones that a resume has accepted.
+// awaited returns the running hosts that the next wave waits for: all but the unreachable ones that a resume has
+// accepted.
 func (s status) awaited(r state.Reader) []*model.RolloutHostRow {
 	return s.where(func(row *model.RolloutHostRow) bool {
 		return row.State == model.RolloutRunning && (row.Wave > s.Accepted || s.waitsFor(r, row) == "")
@@ -226,12 +235,16 @@ func (s status) stalled(r state.Reader) bool {
 		return false
 	}
 	rows := s.awaited(r)
-	return len(rows) > 0 && !slices.ContainsFunc(rows, func(row *model.RolloutHostRow) bool { return s.waitsFor(r, row) == "" })
+	return len(rows) > 0 && !slices.ContainsFunc(rows, func(row *model.RolloutHostRow) bool {
+		return s.waitsFor(r, row) == ""
+	})
 }
 
-// candidates returns up to n pending hosts that can begin now, by name, and that fit their batches beside those in a wave. A pending canary
-// is the only candidate.
-func (s status) candidates(r state.Reader, onlyRetries bool, n int, wave []*model.RolloutHostRow) (rows []*model.RolloutHostRow) {
+// candidates returns up to n pending hosts that can begin now, by name, and that fit their batches beside those in a
+// wave. A pending canary is the only candidate.
+func (s status) candidates(
+	r state.Reader, onlyRetries bool, n int, wave []*model.RolloutHostRow,
+) (rows []*model.RolloutHostRow) {
 	pending := s.in(model.RolloutPending)
 	if onlyRetries {
 		pending = s.where(s.retries)
@@ -244,15 +257,20 @@ func (s status) candidates(r state.Reader, onlyRetries bool, n int, wave []*mode
 	}
 	slices.SortStableFunc(pending, inTurnOrder)
 	// A share counts only the hosts that have work.
-	working := s.countByWaves(s.where(func(row *model.RolloutHostRow) bool { return !row.Idle && row.State != model.RolloutSkipped }))
+	working := s.countByWaves(s.where(func(row *model.RolloutHostRow) bool {
+		return !row.Idle && row.State != model.RolloutSkipped
+	}))
 	all := s.countByWaves(s.rows)
 	taken := s.countByWaves(wave)
 	gates := newPacer(r, s.RolloutRow)
 	for _, row := range pending {
-		if row.Turn != nil && (len(rows) == n || len(rows) == s.Waves.Size(len(s.rows)) || s.waitsFor(r, row) != "" || gates.waits(row) != "") { // no host passes another
+		// No host passes another.
+		if row.Turn != nil &&
+			(len(rows) == n || len(rows) == s.Waves.Size(len(s.rows)) || s.waitsFor(r, row) != "" || gates.waits(row) != "") {
 			break
 		}
-		if group, waves := s.wavesOf(row); len(rows) < n && taken[group] < waves.Size(cmp.Or(working[group], all[group])) && s.waitsFor(r, row) == "" && gates.take(row) {
+		if group, waves := s.wavesOf(row); len(rows) < n && taken[group] < waves.Size(cmp.Or(working[group], all[group])) &&
+			s.waitsFor(r, row) == "" && gates.take(row) {
 			rows = append(rows, row)
 			taken[group]++
 		}
@@ -273,7 +291,8 @@ func (s status) countByWaves(rows []*model.RolloutHostRow) map[string]int {
 // waitsFor returns why a host cannot work on the rollout now, or "".
 func (s status) waitsFor(r state.Reader, row *model.RolloutHostRow) string {
 	h, ok := state.Get[model.HostRow](r, row.HostID)
-	if !ok || (s.action.noAgent && !row.Follows) || !hasMachine(r, h.ID) || orchestrate.IsAgentless(r, h) || isRebooting(r, row) {
+	if !ok || (s.action.noAgent && !row.Follows) || !hasMachine(r, h.ID) ||
+		orchestrate.IsAgentless(r, h) || isRebooting(r, row) {
 		return ""
 	}
 	switch {

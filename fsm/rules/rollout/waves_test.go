@@ -36,7 +36,9 @@ func control(s *rulestest.Site, id, verb string) string {
 
 func expectNoRevert(s *rulestest.Site, id, why string) {
 	s.T.Helper()
-	s.WritesNothing("a refused revert", func() { s.ExpectError(rulestest.Err(s.TryRevert(id, waves{})), model.Conflict, why) })
+	s.WritesNothing("a refused revert", func() {
+		s.ExpectError(rulestest.Err(s.TryRevert(id, waves{})), model.Conflict, why)
+	})
 }
 
 func TestWavesOfADeferredPlanStopAtTheLimit(t *testing.T) {
@@ -175,7 +177,8 @@ func TestWavesStopWhenTheServiceOfTheCanaryExits(t *testing.T) {
 	s.Work()
 	s.Do(func(tx *state.Tx) error {
 		service := model.Origin{Application: "web", Type: "services", Name: "nginx"}
-		return agents.PutCompliance(tx, s.IDs["h01"], service, rulestest.Value(`{"running":true}`), rulestest.Value(`{"running":false}`))
+		return agents.PutCompliance(tx, s.IDs["h01"], service, rulestest.Value(`{"running":true}`),
+			rulestest.Value(`{"running":false}`))
 	})
 	s.Expect(id, "stopped", counts{Failed: 1, Pending: 2})
 	s.Expect(control(s, id, rollout.VerbResume), "failed", counts{Failed: 1, Succeeded: 2})

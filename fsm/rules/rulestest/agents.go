@@ -32,7 +32,13 @@ func (w *World) Token(id string, uses int, expires time.Time) {
 
 // Enrollment returns the request with which an agent enrolls under a host name.
 func Enrollment(token, agent, name string) orchestrate.Enrollment {
-	return orchestrate.Enrollment{TokenID: token, AgentID: agent, PublicKey: KeyOf(agent), SealingKey: make([]byte, 32), Name: name}
+	return orchestrate.Enrollment{
+		TokenID:    token,
+		AgentID:    agent,
+		PublicKey:  KeyOf(agent),
+		SealingKey: make([]byte, 32),
+		Name:       name,
+	}
 }
 
 // Enroll enrolls an agent under a host name and returns the host's id.
@@ -60,7 +66,14 @@ func (w *World) Draft(hostID string, n int) *model.Change {
 	w.Do(func(tx *state.Tx) error {
 		d := plan.Draft{Description: "a change"}
 		for i := range n {
-			d.Tasks = append(d.Tasks, model.Task{OrderNum: i, Description: "step", Status: model.TaskPending, Collection: "files", Resource: "/x", Verb: "apply"})
+			d.Tasks = append(d.Tasks, model.Task{
+				OrderNum:    i,
+				Description: "step",
+				Status:      model.TaskPending,
+				Collection:  "files",
+				Resource:    "/x",
+				Verb:        "apply",
+			})
 		}
 		var err error
 		c, err = orchestrate.QueueChange(tx, hostID, d)
@@ -104,8 +117,14 @@ var AlertLimits = agents.ComplianceLimits{Errors: 1000, Bytes: 1 << 20}
 func (w *World) Alert(agent string, seq uint64, at time.Time, compliant bool, observed string) {
 	w.T.Helper()
 	o := agents.Observation{
-		Origin: model.Origin{Application: "web", Type: "files", Name: "conf"}, Collection: "files", Resource: "/conf",
-		Sequence: seq, Compliant: compliant, Expected: Value(`{"mode":"644"}`), Observed: Value(observed), At: at,
+		Origin:     model.Origin{Application: "web", Type: "files", Name: "conf"},
+		Collection: "files",
+		Resource:   "/conf",
+		Sequence:   seq,
+		Compliant:  compliant,
+		Expected:   Value(`{"mode":"644"}`),
+		Observed:   Value(observed),
+		At:         at,
 	}
 	w.Do(func(tx *state.Tx) error { return agents.RecordAlert(tx, agent, o, AlertLimits) })
 }

@@ -23,7 +23,8 @@ import (
 // duty is one round of a duty of the leader.
 type duty struct {
 	name string
-	// perIdle is how many rows and keys it may read for an idle organization. It is 0 for what runs after writes, or every few seconds.
+	// perIdle is how many rows and keys it may read for an idle organization. It is 0 for what runs after writes, or every
+	// few seconds.
 	perIdle int
 	step    func() error
 }
@@ -33,7 +34,8 @@ func dutiesOf(s *rulestest.Site) []duty {
 	db := s.DB
 	reporter := fleet.NewReporter(db, &fleet.Index{})
 	recorder := usage.Recorder{Store: db}
-	changes := orchestrate.NewChangeCleaner(db, orchestrate.ChangeRetention{Expiry: time.Hour, Age: 24 * time.Hour, Max: 1000}, db.Now)
+	changes := orchestrate.NewChangeCleaner(db,
+		orchestrate.ChangeRetention{Expiry: time.Hour, Age: 24 * time.Hour, Max: 1000}, db.Now)
 	lister := orchestrate.NewHostLister(db)
 	kept := notify.LogLimits{AuditBytes: 1 << 20, AuditAge: 24 * time.Hour}
 	var rollouts rollout.Cleaner
@@ -43,11 +45,17 @@ func dutiesOf(s *rulestest.Site) []duty {
 	return []duty{
 		{"host states", 0, func() error { return rulestest.Err(reporter.Step(ctx, db.Local())) }},
 		{"usage of hosts", 0, func() error { return recorder.Step(ctx, state.NewWatchSet(), false) }},
-		{"plans", 0, func() error { _, _, err := orchestrate.NewPlanner(db).Step(ctx); return err }},
+		{"plans", 0, func() error {
+			_, _, err := orchestrate.NewPlanner(db).Step(ctx)
+			return err
+		}},
 		{"rollouts", 0, func() error { return rulestest.Err(s.Runner().Step(ctx, state.NewWatchSet())) }},
 		{"lists of hosts", 0, func() error { return lister.Step(ctx) }},
 		{"waivers", 0, func() error { return rulestest.Err(drift.Step(ctx, db, state.NewWatchSet())) }},
-		{"jobs", 0, func() error { jobs.Due(db.Local(), db.Now()); return nil }},
+		{"jobs", 0, func() error {
+			jobs.Due(db.Local(), db.Now())
+			return nil
+		}},
 		{"deletions", 0, func() error { return rulestest.Err(orchestrate.NewDeleter(db).Step(ctx)) }},
 		{"expired changes", 0, func() error { return rulestest.Err(changes.Expire(ctx)) }},
 		{"lost imports", 0, func() error { return deleted(orchestrate.DeleteAbandonedImports(ctx, db)) }},
@@ -62,7 +70,9 @@ func dutiesOf(s *rulestest.Site) []duty {
 		{"old rollouts", 1, func() error { return deleted(rollouts.DeleteOld(ctx, db)) }},
 		{"usage of bytes", 2, func() error { return recorder.Step(ctx, state.NewWatchSet(), true) }},
 		{"logs", 2, func() error { return rulestest.Err(logs.Compact(ctx, db, db.Local(), kept.RetentionOf(db.Local()))) }},
-		{"old versions", 2, func() error { return inventory.CleanVersions(ctx, db, db.Local(), inventory.DefaultRetention()) }},
+		{"old versions", 2, func() error {
+			return inventory.CleanVersions(ctx, db, db.Local(), inventory.DefaultRetention())
+		}},
 		{"old changes", 3, func() error { return rulestest.Err(changes.DeleteOld(ctx)) }},
 	}
 }
@@ -108,7 +118,8 @@ func TestIdleOrganizationsCostDutiesNextToNothing(t *testing.T) {
 		// Entries of the change history are counted only if the lookups were not cheaper.
 		grown := laterOfMore[i].Total - laterOfMore[i].Reads["_changes"] - later[i].Total + later[i].Reads["_changes"]
 		if grown > d.perIdle*(more-few) || laterOfMore[i].Commits != later[i].Commits {
-			t.Errorf("%s works for idle organizations: %+v with %d, and %+v with %d", d.name, later[i], few, laterOfMore[i], more)
+			t.Errorf("%s works for idle organizations: %+v with %d, and %+v with %d",
+				d.name, later[i], few, laterOfMore[i], more)
 		}
 	}
 }

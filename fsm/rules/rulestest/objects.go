@@ -162,7 +162,8 @@ func (w *World) UpdateHost(hostID, patch string) Write {
 // PutSetting returns the write that creates or replaces a setting and runs its handlers. The value is JSON.
 func (w *World) PutSetting(o model.Owner, key, value string) Write {
 	return func(tx *state.Tx) error {
-		return orchestrate.BulkSettings(tx, o, []model.Setting{PlainSetting(key, value)}, true, orchestrate.Trigger{Handlers: true})
+		return orchestrate.BulkSettings(tx, o, []model.Setting{PlainSetting(key, value)},
+			true, orchestrate.Trigger{Handlers: true})
 	}
 }
 

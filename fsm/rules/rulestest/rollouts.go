@@ -13,8 +13,8 @@ import (
 // Write is what a request does in its transaction.
 type Write = func(tx *state.Tx) error
 
-// InWaves returns a write that also begins a rollout for its changes, as the API does. It stores the id of the rollout in id, unless
-// that is nil. The canary is the name of a host.
+// InWaves returns a write that also begins a rollout for its changes, as the API does. It stores the id of the rollout
+// in id, unless that is nil. The canary is the name of a host.
 func (s *Site) InWaves(waves model.Waves, write Write, id *string) Write {
 	waves.Canary = s.IDs[waves.Canary]
 	return func(tx *state.Tx) error {
@@ -49,7 +49,8 @@ func (s *Site) SetTemplate(template string) Write {
 	}
 }
 
-// Act begins an action, given by the fields of its JSON document, on all hosts of the site, and returns the id of the rollout.
+// Act begins an action, given by the fields of its JSON document, on all hosts of the site, and returns the id of the
+// rollout.
 func (s *Site) Act(waves model.Waves, fields string) (id string) {
 	s.T.Helper()
 	s.Do(func(tx *state.Tx) error {
@@ -81,8 +82,14 @@ func (s *Site) Start(tx *state.Tx, waves model.Waves, fields string) (*model.Rol
 func (s *Site) Viewer() rollout.Viewer {
 	all := func(string, string) bool { return true }
 	return rollout.Viewer{
-		State: s.DB.Local(), OrgID: s.Org, MayRead: all, MayOperate: all, MayExecute: all, Uniform: true, See: plan.SeeAll,
-		MayEdit: func(*model.Edit) bool { return true },
+		State:      s.DB.Local(),
+		OrgID:      s.Org,
+		MayRead:    all,
+		MayOperate: all,
+		MayExecute: all,
+		Uniform:    true,
+		See:        plan.SeeAll,
+		MayEdit:    func(*model.Edit) bool { return true },
 	}
 }
 
@@ -105,7 +112,8 @@ func (s *Site) Control(id, verb string) Write {
 // TryRevert reverts a rollout, and returns the id of the revert.
 func (s *Site) TryRevert(id string, waves model.Waves) (revert string, err error) {
 	err = s.Try(func(tx *state.Tx) error {
-		ro, _, err := s.Runner().World.Revert(tx, s.Rollout(id), waves, func(*model.HostRow, *model.HostAction) error { return nil })
+		ro, _, err := s.Runner().World.Revert(tx, s.Rollout(id), waves,
+			func(*model.HostRow, *model.HostAction) error { return nil })
 		if err == nil {
 			revert = ro.ID
 		}

@@ -15,7 +15,8 @@ import (
 	"github.com/muster-hq/muster/fsm/state"
 )
 
-// NginxApp is the application web of a Site: a package, a service, the file site.conf, and the parameters port and tls_key.
+// NginxApp is the application web of a Site: a package, a service, the file site.conf, and the parameters port and
+// tls_key.
 const NginxApp = `{"name": "web", "description": "a web server",
 	"packages": [{"name": "nginx"}],
 	"services": [{"name": "nginx", "enabled": true}],
@@ -26,7 +27,8 @@ const NginxApp = `{"name": "web", "description": "a web server",
 	"handlers": [{"name": "reload", "on": ["port"], "do": [{"action": "update", "resource": "file://site.conf"},
 		{"action": "restart", "resource": "service://nginx"}]}]}`
 
-// Site is a world whose hosts h00, h01, ... have the application web. It plays their agents and runs the duties of the leader.
+// Site is a world whose hosts h00, h01, ... have the application web. It plays their agents and runs the duties of the
+// leader.
 type Site struct {
 	*World
 	AppID   string
@@ -149,7 +151,8 @@ func (s *Site) SetOnline(host string, up bool) {
 	})
 }
 
-// Report records an alert of a host about a resource, which is named COLLECTION/NAME. Without observed values it is compliant.
+// Report records an alert of a host about a resource, which is named COLLECTION/NAME. Without observed values it is
+// compliant.
 func (s *Site) Report(host, application, resource, observed string, correction model.Correction) {
 	s.T.Helper()
 	s.alerts++
@@ -160,9 +163,15 @@ func (s *Site) Report(host, application, resource, observed string, correction m
 			return err
 		}
 		return agents.RecordAlert(tx, host, agents.Observation{
-			Origin: model.Origin{Application: application, Type: kind, Name: name}, Collection: kind, Resource: app.Document.Resource(kind, name).Ref().Key,
-			Cause: "a login of root", Correction: correction,
-			Sequence: s.alerts, Compliant: observed == "", Expected: Value(observed), Observed: Value(observed),
+			Origin:     model.Origin{Application: application, Type: kind, Name: name},
+			Collection: kind,
+			Resource:   app.Document.Resource(kind, name).Ref().Key,
+			Cause:      "a login of root",
+			Correction: correction,
+			Sequence:   s.alerts,
+			Compliant:  observed == "",
+			Expected:   Value(observed),
+			Observed:   Value(observed),
 		}, AlertLimits)
 	})
 }

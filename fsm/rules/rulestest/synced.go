@@ -12,7 +12,8 @@ import (
 	"github.com/muster-hq/muster/fsm/state"
 )
 
-// Synced is a world with one host in sync, whose agent "a1" is connected. No handler writes the files of its application.
+// Synced is a world with one host in sync, whose agent "a1" is connected. No handler writes the files of its
+// application.
 type Synced struct {
 	*World
 	AppID, HostID string
@@ -82,7 +83,10 @@ func (w *Synced) Expect(want string) {
 // Rebuild queues a change that applies the whole description of the host.
 func (w *Synced) Rebuild() {
 	w.T.Helper()
-	w.Do(func(tx *state.Tx) error { _, err := orchestrate.Rebuild(tx, w.Org, w.HostID); return err })
+	w.Do(func(tx *state.Tx) error {
+		_, err := orchestrate.Rebuild(tx, w.Org, w.HostID)
+		return err
+	})
 }
 
 // Repair applies the whole description, which must bring the host in sync.

@@ -1,5 +1,5 @@
-// Package rulestest is the fixture for tests of the rules: a store without Raft, with helpers that create objects and play agents.
-// It imports the rules, so only external test packages can use it.
+// Package rulestest is the fixture for tests of the rules: a store without Raft, with helpers that create objects and
+// play agents. It imports the rules, so only external test packages can use it.
 package rulestest
 
 import (

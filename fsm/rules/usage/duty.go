@@ -54,9 +54,9 @@ type Recorder struct {
 	events state.EventCursor
 }
 
-// Step records the organizations whose number of hosts has changed, and makes ws watch for more. If periodic, it also records those
-// whose stored bytes have changed, and deletes the usage of organizations that were deleted long ago. It commits nothing otherwise.
-// After an error, use a new Recorder.
+// Step records the organizations whose number of hosts has changed, and makes ws watch for more. If periodic, it also
+// records those whose stored bytes have changed, and deletes the usage of organizations that were deleted long ago. It
+// commits nothing otherwise. After an error, use a new Recorder.
 func (u *Recorder) Step(ctx context.Context, ws *state.WatchSet, periodic bool) error {
 	store := u.Store
 	view, err := store.View(ctx)

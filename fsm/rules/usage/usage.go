@@ -22,7 +22,8 @@ func CountChange(tx *state.Tx, orgID string) error {
 	return update(tx, orgID, func(row *model.UsageRow) { row.Changes++ })
 }
 
-// Close ends the usage of an organization. Call it in the transaction that deletes the organization, before the deletion.
+// Close ends the usage of an organization. Call it in the transaction that deletes the organization, before the
+// deletion.
 func Close(tx *state.Tx, o *model.OrganizationRow) error {
 	return update(tx, o.ID, func(row *model.UsageRow) {
 		measure(tx, o, row)
@@ -78,8 +79,8 @@ func archive(tx *state.Tx, row model.UsageRow) error {
 	return state.Put(tx, &row)
 }
 
-// rewind returns the row of the present day after the cluster's time was set back. It takes over the changes of later days, and deletes
-// their rows.
+// rewind returns the row of the present day after the cluster's time was set back. It takes over the changes of later
+// days, and deletes their rows.
 func rewind(tx *state.Tx, latest model.UsageRow, hour time.Time) model.UsageRow {
 	today := hour.Truncate(Day)
 	changes := latest.Changes
@@ -143,15 +144,21 @@ func Of(r state.Reader, orgID string, p Period) (days []model.Usage) {
 		}
 		row := advance(*rows[0], last)
 		days = append(days, model.Usage{
-			Day: day.Format(time.DateOnly), Organization: name, UUID: orgID, Deleted: latest.Deleted,
-			HostHours: row.HostHours, PeakHosts: row.PeakHosts, Changes: row.Changes, Bytes: row.PeakBytes,
+			Day:          day.Format(time.DateOnly),
+			Organization: name,
+			UUID:         orgID,
+			Deleted:      latest.Deleted,
+			HostHours:    row.HostHours,
+			PeakHosts:    row.PeakHosts,
+			Changes:      row.Changes,
+			Bytes:        row.PeakBytes,
 		})
 	}
 	return days
 }
 
-// All returns the usage of all organizations, or of those with a name, including deleted ones. It is sorted by day and name.
-// Error: NotFound.
+// All returns the usage of all organizations, or of those with a name, including deleted ones. It is sorted by day and
+// name. Error: NotFound.
 func All(r state.Reader, name string, p Period) (days []model.Usage, err error) {
 	if name != "" {
 		_, err = lookup.OrganizationByName(r, name)

@@ -55,7 +55,10 @@ func (w *world) countChange() {
 }
 
 func (w *world) days(orgID string) []model.Usage {
-	return usage.Of(w.DB.Local(), orgID, usage.Period{From: w.first.Add(-usage.Day), To: w.now.Truncate(usage.Day).Add(usage.Day)})
+	return usage.Of(w.DB.Local(), orgID, usage.Period{
+		From: w.first.Add(-usage.Day),
+		To:   w.now.Truncate(usage.Day).Add(usage.Day),
+	})
 }
 
 // expect checks host-hours, peak hosts and changes of each day.
@@ -120,7 +123,8 @@ func TestBytesAreThePeakOfThePeriodicSamples(t *testing.T) {
 	w.Do(func(tx *state.Tx) error { return orchestrate.DeleteApplication(tx, w.Org, app) })
 	w.step(true)
 	w.now = w.now.Add(usage.Day)
-	if days := w.days(w.Org); days[0].Bytes != large || days[1].Bytes != state.StoredBytes(w.DB.Local(), w.Org) || days[1].Bytes >= large {
+	if days := w.days(w.Org); days[0].Bytes != large ||
+		days[1].Bytes != state.StoredBytes(w.DB.Local(), w.Org) || days[1].Bytes >= large {
 		t.Errorf("%+v", days)
 	}
 }
@@ -160,7 +164,8 @@ func TestUsageOutlivesItsOrganizationForALimitedTime(t *testing.T) {
 	w.step(true)
 	w.expect("28 2 0", "22 2 0")
 	all, err := usage.All(w.DB.Local(), "Demo", usage.Period{From: w.first, To: w.now})
-	if own := w.days(second); len(own) != 1 || own[0].HostHours != 0 || own[0].Deleted || err != nil || len(all) != 3 || !all[0].Deleted || all[0].Organization != "Demo" {
+	if own := w.days(second); len(own) != 1 || own[0].HostHours != 0 || own[0].Deleted || err != nil || len(all) != 3 ||
+		!all[0].Deleted || all[0].Organization != "Demo" {
 		t.Errorf("the new organization has %+v, and the site %+v, %v", own, all, err)
 	}
 	w.now = w.now.Add((usage.KeptDays - 1) * usage.Day)

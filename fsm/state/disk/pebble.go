@@ -41,12 +41,19 @@ func (Pebble) IsData(name string) bool { return filepath.Ext(name) == dataSuffix
 func (Pebble) Open(dir string, o state.DatabaseOptions) (state.Database, error) {
 	fs := &files{FS: vfs.Default}
 	opts := &pebble.Options{
-		FS: fs, Logger: logger{o}, ReadOnly: o.ReadOnly, DisableWAL: true, CacheSize: cacheSize, MemTableSize: 256 << 10,
+		FS:                 fs,
+		Logger:             logger{o},
+		ReadOnly:           o.ReadOnly,
+		DisableWAL:         true,
+		CacheSize:          cacheSize,
+		MemTableSize:       256 << 10,
 		FormatMajorVersion: pebble.FormatValueSeparation, // by name, so that an update of Pebble does not change the format
 		// Keys are random, so each compaction of level 0 rewrites the next level. These values make that rare.
-		L0CompactionThreshold: 12, L0StopWritesThreshold: 1000, LBaseMaxBytes: 128 << 20,
-		MaxManifestFileSize: 1 << 20, // each checkpoint copies it
-		BytesPerSync:        512 << 10,
+		L0CompactionThreshold: 12,
+		L0StopWritesThreshold: 1000,
+		LBaseMaxBytes:         128 << 20,
+		MaxManifestFileSize:   1 << 20, // each checkpoint copies it
+		BytesPerSync:          512 << 10,
 		EventListener: &pebble.EventListener{
 			DataCorruption: func(info pebble.DataCorruptionInfo) {
 				o.Fatal(fmt.Errorf("%s is damaged: %w", info.Path, info.Details))
@@ -179,7 +186,8 @@ func (w *writer) add(key, value []byte) error {
 		if err != nil {
 			return err
 		}
-		f = vfs.NewSyncingFile(f, vfs.SyncingFileOptions{BytesPerSync: w.d.opts.BytesPerSync}) // a sync of the raft log may wait for all pending writes
+		// A sync of the raft log may wait for all pending writes.
+		f = vfs.NewSyncingFile(f, vfs.SyncingFileOptions{BytesPerSync: w.d.opts.BytesPerSync})
 		w.file = sstable.NewWriter(objstorageprovider.NewFileWritable(f), w.d.opts.MakeWriterOptions(0, w.d.db.TableFormat()))
 		w.first = key[0]
 		w.size = 0

@@ -64,7 +64,9 @@ func NewOptions(t testing.TB, o state.Options) *DB {
 	b.SetEpoch(1)
 	b.OpenTerm(1)
 	b.Publish()
-	if err := db.Inject(func(tx *state.Tx) error { return state.PutClusterKeys(tx, state.ClusterKeys{Active: o.Keys.IDs()[0]}) }); err != nil {
+	if err := db.Inject(func(tx *state.Tx) error {
+		return state.PutClusterKeys(tx, state.ClusterKeys{Active: o.Keys.IDs()[0]})
+	}); err != nil {
 		t.Fatalf("use a key: %v", err)
 	}
 	return db

@@ -28,7 +28,9 @@ type Option struct{ Name, Value string }
 const Flat = "./"
 
 // schemes are those that apt fetches from without asking anybody or running a program of the address's choice.
-var schemes = []string{"http", "https", "file", "copy", "ftp", "mirror+http", "mirror+https", "mirror+file", "tor+http", "tor+https"}
+var schemes = []string{
+	"http", "https", "file", "copy", "ftp", "mirror+http", "mirror+https", "mirror+file", "tor+http", "tor+https",
+}
 
 // Parse reads a location, with the components that are given beside it. A URL alone is a flat repository. An error says
 // what to change; it holds no credentials.
@@ -36,7 +38,8 @@ func Parse(location string, components []string) (Source, error) {
 	var s Source
 	location = strings.TrimSpace(location)
 	if strings.ContainsFunc(location, unicode.IsControl) {
-		return Source{}, errors.New("location has several lines, or characters that nobody sees: write one line of plain text")
+		return Source{}, errors.New(
+			"location has several lines, or characters that nobody sees: write one line of plain text")
 	}
 	rest, err := s.takeOptions(location)
 	if err != nil {
@@ -75,13 +78,17 @@ var (
 func (s *Source) check() error {
 	switch {
 	case s.Suite == "":
-		return errors.New(`location names no suite for the components: write "URL SUITE", such as "https://deb.example.com/debian bookworm"`)
+		return errors.New(
+			`location names no suite for the components: write "URL SUITE", such as "https://deb.example.com/debian bookworm"`)
 	case !suiteForm.MatchString(s.Suite):
-		return fmt.Errorf("%s cannot be a suite: write one such as bookworm, or ./ where the index lies at the URL", quote(s.Suite))
+		return fmt.Errorf("%s cannot be a suite: write one such as bookworm, or ./ where the index lies at the URL",
+			quote(s.Suite))
 	case strings.HasSuffix(s.Suite, "/") && len(s.Components) > 0:
-		return fmt.Errorf("the suite %s ends in /, which is a directory without components: remove the components or the /", s.Suite)
+		return fmt.Errorf("the suite %s ends in /, which is a directory without components: remove the components or the /",
+			s.Suite)
 	case !strings.HasSuffix(s.Suite, "/") && len(s.Components) == 0:
-		return fmt.Errorf("the suite %s has no component: add one, such as main; or end it in / if the index lies in that directory", s.Suite)
+		return fmt.Errorf(
+			"the suite %s has no component: add one, such as main; or end it in / if the index lies in that directory", s.Suite)
 	}
 	for _, c := range s.Components {
 		if !componentForm.MatchString(c) {
@@ -102,14 +109,17 @@ func checkURL(text string, mayHaveQuery bool) error {
 	u, err := url.Parse(text)
 	switch {
 	case err != nil: // the error would show it, with a password in it perhaps
-		return errors.New("location does not begin with a URL that can be read: write one such as https://deb.example.com/debian")
+		return errors.New(
+			"location does not begin with a URL that can be read: write one such as https://deb.example.com/debian")
 	case u.Scheme == "":
-		return fmt.Errorf("location begins with %s, which is no URL: write one such as https://deb.example.com/debian", quote(text))
+		return fmt.Errorf("location begins with %s, which is no URL: write one such as https://deb.example.com/debian",
+			quote(text))
 	case !slices.Contains(schemes, scheme):
 		return fmt.Errorf("location begins with %q: use one of %s", scheme+":", strings.Join(schemes, ", "))
 	case u.User != nil || Redact(text) != text:
 		return errors.New("location holds a login or password, which all who see the application would read: " +
-			"leave it out, and put it into a file of the application below /etc/apt/auth.conf.d (apt_auth.conf(5)), as a secret setting")
+			"leave it out, and put it into a file of the application below /etc/apt/auth.conf.d (apt_auth.conf(5)), " +
+			"as a secret setting")
 	case (u.RawQuery != "" && !mayHaveQuery) || u.ForceQuery || u.Fragment != "" || strings.Contains(text, "#"):
 		return errors.New("the URL of location has a part after ? or #, where apt would append its paths: remove it, " +
 			"or write [mirrors=mirrorlist] or [mirrors=metalink] before a list of mirrors")

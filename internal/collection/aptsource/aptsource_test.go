@@ -15,14 +15,18 @@ func TestParse(t *testing.T) {
 		want       string
 	}{
 		{"https://deb.example.com/debian bookworm main", nil, "https://deb.example.com/debian bookworm main"},
-		{" https://deb.example.com/debian  bookworm ", []string{"main", "contrib"}, "https://deb.example.com/debian bookworm main contrib"},
-		{"http://[::1]:8080/debian bookworm main", []string{"contrib", "main"}, "http://[::1]:8080/debian bookworm main contrib"},
+		{" https://deb.example.com/debian  bookworm ", []string{"main", "contrib"},
+			"https://deb.example.com/debian bookworm main contrib"},
+		{"http://[::1]:8080/debian bookworm main", []string{"contrib", "main"},
+			"http://[::1]:8080/debian bookworm main contrib"},
 		{"file:/srv/repo", nil, "file:/srv/repo ./"},
 		{"file:///srv/repo ./", nil, "file:///srv/repo ./"},
 		{"https://pkg.example.com/debian /", nil, "https://pkg.example.com/debian /"},
 		{"http://deb.example.com/x $(ARCH)/", nil, "http://deb.example.com/x $(ARCH)/"},
-		{"http://mirror.example.com/$releasever/os/$basearch/", nil, "http://mirror.example.com/$releasever/os/$basearch/ ./"},
-		{"[signed-by=/etc/apt/keyrings/a.asc arch=amd64,arm64] https://deb.example.com s c", nil, "[arch=amd64,arm64 signed-by=/etc/apt/keyrings/a.asc] https://deb.example.com s c"},
+		{"http://mirror.example.com/$releasever/os/$basearch/", nil,
+			"http://mirror.example.com/$releasever/os/$basearch/ ./"},
+		{"[signed-by=/etc/apt/keyrings/a.asc arch=amd64,arm64] https://deb.example.com s c", nil,
+			"[arch=amd64,arm64 signed-by=/etc/apt/keyrings/a.asc] https://deb.example.com s c"},
 		{"[ trusted=yes ] file:/srv/repo ./", nil, "[trusted=yes] file:/srv/repo ./"},
 	} {
 		s, err := aptsource.Parse(c.location, c.components)
@@ -62,16 +66,20 @@ func TestParseSaysWhatToChange(t *testing.T) {
 			t.Errorf("Parse(%q) = %q, %v, want %q", location, s, err, text)
 		}
 	}
-	if _, err := aptsource.Parse("https://deb.example.com", []string{"main"}); err == nil || !strings.Contains(err.Error(), "names no suite") {
+	if _, err := aptsource.Parse("https://deb.example.com", []string{"main"}); err == nil ||
+		!strings.Contains(err.Error(), "names no suite") {
 		t.Errorf("components without a suite: %v", err)
 	}
 }
 
 func TestCredentialsAreRefusedAndNotShown(t *testing.T) {
 	for _, location := range []string{
-		"https://joe:hush@deb.example.com/ s main", "https://hush@deb.example.com/ s main", "http:joe:hush@deb.example.com s main",
-		"https://joe:hu%sh@deb.example.com/ s main", "https://joe:hush/more@deb.example.com/ s main", "ssh://joe:hush@deb.example.com/ s main",
-		"https://deb.example.com/ https://joe:hush@deb.example.com/ s main", "https://deb.example.com/ s https://joe:hush@deb.example.com/",
+		"https://joe:hush@deb.example.com/ s main", "https://hush@deb.example.com/ s main",
+		"http:joe:hush@deb.example.com s main",
+		"https://joe:hu%sh@deb.example.com/ s main", "https://joe:hush/more@deb.example.com/ s main",
+		"ssh://joe:hush@deb.example.com/ s main",
+		"https://deb.example.com/ https://joe:hush@deb.example.com/ s main",
+		"https://deb.example.com/ s https://joe:hush@deb.example.com/",
 		"[https://joe:hush@deb.example.com] file:/srv",
 	} {
 		if s, err := aptsource.Parse(location, nil); err == nil || strings.Contains(err.Error(), "hush") {

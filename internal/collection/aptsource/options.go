@@ -11,7 +11,8 @@ import (
 	"strings"
 )
 
-// The options that a location may have. Those that weaken apt's checks without saying so in their name are not among them.
+// The options that a location may have. Those that weaken apt's checks without saying so in their name are not among
+// them.
 const (
 	Architectures   = "arch"
 	CheckValidUntil = "check-valid-until"
@@ -68,7 +69,8 @@ func checkOption(name, value string) error {
 	case Architectures:
 		for arch := range strings.SplitSeq(value, ",") {
 			if !archForm.MatchString(arch) {
-				return fmt.Errorf("option arch of location: %q cannot be an architecture: write one such as amd64, more with commas", arch)
+				return fmt.Errorf(
+					"option arch of location: %q cannot be an architecture: write one such as amd64, more with commas", arch)
 			}
 		}
 	case SignedBy:
@@ -77,11 +79,13 @@ func checkOption(name, value string) error {
 				continue
 			}
 			if !fingerprintForm.MatchString(key) && (!keyForm.MatchString(key) || path.Clean(key) != key) {
-				return fmt.Errorf("option signed-by of location: %s is neither the absolute path of a key file nor a fingerprint of 40 hexadecimal capitals nor an https URL", quote(key))
+				return fmt.Errorf("option signed-by of location: %s is neither the absolute path of a key file nor a "+
+					"fingerprint of 40 hexadecimal capitals nor an https URL", quote(key))
 			}
 		}
 	default:
-		return fmt.Errorf("option %s of location is not known: use %s, %s, %s, %s, %s or %s", quote(name), Architectures, CheckValidUntil, Mirrors, Priority, SignedBy, Trusted)
+		return fmt.Errorf("option %s of location is not known: use %s, %s, %s, %s, %s or %s",
+			quote(name), Architectures, CheckValidUntil, Mirrors, Priority, SignedBy, Trusted)
 	}
 	return nil
 }

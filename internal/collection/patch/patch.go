@@ -1,5 +1,5 @@
-// Package patch defines what server and agent exchange about updates: the inventory document, and the arguments and output of the steps
-// that patch and reboot a machine.
+// Package patch defines what server and agent exchange about updates: the inventory document, and the arguments and
+// output of the steps that patch and reboot a machine.
 package patch
 
 import (
@@ -136,7 +136,8 @@ func ParseOutput(text string) (all []Upgrade) {
 	for line := range strings.Lines(text) {
 		left, after, _ := strings.Cut(strings.TrimSpace(line), " -> ")
 		name, before, replaces := strings.Cut(left, " ")
-		if (replaces && (Upgrade{name, before, after}).validate() == nil) || (!replaces && (Upgrade{name, after, after}).validate() == nil) {
+		if (replaces && (Upgrade{name, before, after}).validate() == nil) ||
+			(!replaces && (Upgrade{name, after, after}).validate() == nil) {
 			all = append(all, Upgrade{name, before, after})
 		}
 	}

@@ -42,12 +42,14 @@ func Valid(name string) bool { return len(name) <= maxLength && nameForm.MatchSt
 // CheckVersion returns an error unless some package manager accepts a version.
 func CheckVersion(version string) error {
 	if len(version) > maxLength || !versionForm.MatchString(version) {
-		return fmt.Errorf("%q cannot be the version of a package; state one exactly as the package manager writes it", version)
+		return fmt.Errorf("%q cannot be the version of a package; state one exactly as the package manager writes it",
+			version)
 	}
 	return nil
 }
 
-// CheckRepository returns an error unless some package manager accepts a repository to install from. dnf takes several, with commas.
+// CheckRepository returns an error unless some package manager accepts a repository to install from. dnf takes several,
+// with commas.
 func CheckRepository(name string) error {
 	if len(name) > maxLength || !repositoryForm.MatchString(name) {
 		return fmt.Errorf("%.80q cannot be the repository of a package; use letters, digits and - . : _", name)

@@ -1,5 +1,5 @@
-// Package version orders the versions of packages as their package managers do. Its functions return a negative number if the first
-// version is older, zero if both are equal, and a positive number otherwise. They accept any text.
+// Package version orders the versions of packages as their package managers do. Its functions return a negative number
+// if the first version is older, zero if both are equal, and a positive number otherwise. They accept any text.
 package version
 
 import (
@@ -26,8 +26,8 @@ func Debian(a, b string) int {
 	return cmp.Or(compareDigits(epochA, epochB), debianPart(upstreamA, upstreamB), debianPart(releaseA, releaseB))
 }
 
-// Installed compares an installed version with one that a person gave, by the rules of a family of operating systems. Epoch and
-// release count only if given has them: 1:9.2-3 is equal to 9.2.
+// Installed compares an installed version with one that a person gave, by the rules of a family of operating systems.
+// Epoch and release count only if given has them: 1:9.2-3 is equal to 9.2.
 func Installed(family, installed, given string) int {
 	part := debianPart
 	switch strings.ToLower(family) {
@@ -36,7 +36,8 @@ func Installed(family, installed, given string) int {
 	}
 	epoch, upstream, release := split(installed)
 	givenEpoch, givenUpstream, givenRelease := split(given)
-	return cmp.Or(compareDigits(epoch, cmp.Or(givenEpoch, epoch)), part(upstream, givenUpstream), part(release, cmp.Or(givenRelease, release)))
+	return cmp.Or(compareDigits(epoch, cmp.Or(givenEpoch, epoch)), part(upstream, givenUpstream),
+		part(release, cmp.Or(givenRelease, release)))
 }
 
 func debianPart(a, b string) int {

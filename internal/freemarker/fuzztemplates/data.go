@@ -17,7 +17,8 @@ func texts() []string {
 
 func numbers() []string {
 	return []string{
-		"0", "1", "2", "3", "-1", "7", "10", "12", "3306", "65535", "1.5", "-2.5", "0.1", "0.125", "2.675", "1000000", "1234567890123456",
+		"0", "1", "2", "3", "-1", "7", "10", "12", "3306", "65535", "1.5", "-2.5", "0.1",
+		"0.125", "2.675", "1000000", "1234567890123456",
 		"0.000001", "99.995", "-0.5", "1e3", "1.50",
 	}
 }
@@ -37,8 +38,10 @@ func (g *generator) data() string {
 	object := func() string {
 		return fmt.Sprintf(`{"name":%s,"port":%s,"on":%s,"tags":%s}`, text(), number(), flag(), list(text))
 	}
-	return fmt.Sprintf(`{"s":%s,"t":%s,"n":%s,"m":%s,"b":%s,"c":%s,"ls":%s,"lt":%s,"ln":%s,"lo":%s,"h":%s,"k":{"z":%s,"a-b":%s,"M":%s},"nil":null,"none":[],"empty":""}`,
-		text(), text(), number(), number(), flag(), flag(), list(text), list(text), list(number), list(object), object(), text(), text(), text())
+	return fmt.Sprintf(
+		`{"s":%s,"t":%s,"n":%s,"m":%s,"b":%s,"c":%s,"ls":%s,"lt":%s,"ln":%s,"lo":%s,"h":%s,"k":{"z":%s,"a-b":%s,"M":%s},"nil":null,"none":[],"empty":""}`,
+		text(), text(), number(), number(), flag(), flag(), list(text), list(text), list(number),
+		list(object), object(), text(), text(), text())
 }
 
 func quote(s string) string {
@@ -54,7 +57,8 @@ func (g *generator) literal(s string) string {
 	if !strings.ContainsAny(s, "'\"\n\r\\") && g.c.oneIn(8) {
 		return "r'" + s + "'"
 	}
-	s = strings.NewReplacer("\\", "\\\\", "\n", "\\n", "\r", "\\r", "\t", "\\t", "\"", "\\\"", "'", "\\'", "${", "$\\{").Replace(s)
+	s = strings.NewReplacer("\\", "\\\\", "\n", "\\n", "\r", "\\r", "\t", "\\t", "\"",
+		"\\\"", "'", "\\'", "${", "$\\{").Replace(s)
 	if g.c.oneIn(3) {
 		return "\"" + s + "\""
 	}

@@ -72,7 +72,8 @@ func (g *generator) define() {
 		return
 	}
 	vars := g.vars
-	g.vars = append(known(), variable{"p", text, false}, variable{"p", text, false}, variable{"q", num, false}, variable{"q", num, false})
+	g.vars = append(known(), variable{"p", text, false}, variable{"p", text, false},
+		variable{"q", num, false}, variable{"q", num, false})
 	name := g.fresh()
 	defer func() { g.vars = vars }()
 	if g.c.below(2) == 1 {
@@ -186,7 +187,8 @@ func (g *generator) noparse() {
 func (g *generator) rare() {
 	switch g.c.below(14) {
 	case 0:
-		g.tag(fmt.Sprintf("<#setting %s>", g.c.pick("number_format='0.00'", "number_format='computer'", "number_format='#,##0.#'", "boolean_format='y,n'", "boolean_format='c'")))
+		g.tag(fmt.Sprintf("<#setting %s>", g.c.pick("number_format='0.00'", "number_format='computer'",
+			"number_format='#,##0.#'", "boolean_format='y,n'", "boolean_format='c'")))
 	case 1:
 		if g.start == "" {
 			g.raw("#{" + g.expr(num) + g.c.pick("", "; m2", "; M1", "; m1M3") + "}")
@@ -196,7 +198,8 @@ func (g *generator) rare() {
 			g.tag("<#stop" + g.c.pick("", " 'enough'") + ">")
 		}
 	case 3:
-		g.interpolation(g.c.pick("'1 + 2'?eval", "'s'?eval", "\"[1, 2]\"?eval?size", "'{\"a\": [1, true]}'?eval_json.a[0]", "'x' + (nil!'d')", "(.data_model.s)", ".main?is_hash?c"))
+		g.interpolation(g.c.pick("'1 + 2'?eval", "'s'?eval", "\"[1, 2]\"?eval?size", "'{\"a\": [1, true]}'?eval_json.a[0]",
+			"'x' + (nil!'d')", "(.data_model.s)", ".main?is_hash?c"))
 	case 4:
 		g.raw(g.c.pick("<@'$\\{s} <#if b>x</#if>'?interpret />", "<#assign it = '[$\\{n}]'?interpret><@it/>"))
 	case 5:
@@ -220,8 +223,10 @@ func (g *generator) rare() {
 		g.raw("</#list>")
 		g.text(g.newline)
 	case 11: // white space around what leaves nothing
-		g.tag(g.c.pick("<#flush>", "<#noparse></#noparse>", "<#comment> x </#comment>", "<#assign w1 = 1, w2 = 2>", "<#assign w1 = 1\n w2 = 2>", "<#global w1 = 1>",
-			"<#if b></#if>", "<#list none as w></#list>", "<#compress></#compress>", "<#attempt><#recover></#attempt>", "<#switch s><#-- c --></#switch>"))
+		g.tag(g.c.pick("<#flush>", "<#noparse></#noparse>", "<#comment> x </#comment>", "<#assign w1 = 1, w2 = 2>",
+			"<#assign w1 = 1\n w2 = 2>", "<#global w1 = 1>",
+			"<#if b></#if>", "<#list none as w></#list>", "<#compress></#compress>",
+			"<#attempt><#recover></#attempt>", "<#switch s><#-- c --></#switch>"))
 	case 12:
 		g.tag("<#foreach w in " + g.bracket(listText) + ">")
 		g.interpolation("w")
@@ -275,9 +280,11 @@ func (g *generator) nestedMacros() {
 
 // date is an expression on a time in UTC.
 func (g *generator) date() string {
-	at := g.c.pick("'2024-02-29 23:59:01'?datetime('yyyy-MM-dd HH:mm:ss')", "1700000000123?number_to_datetime", "'2023-01-01'?date('yyyy-MM-dd')", "'07:05:03 PM'?time('hh:mm:ss a')",
+	at := g.c.pick("'2024-02-29 23:59:01'?datetime('yyyy-MM-dd HH:mm:ss')", "1700000000123?number_to_datetime",
+		"'2023-01-01'?date('yyyy-MM-dd')", "'07:05:03 PM'?time('hh:mm:ss a')",
 		"(n?abs % 100000000 * 1000)?long?number_to_datetime", "'29.02.24'?date('dd.MM.yy')")
-	format := g.c.pick("yyyy-MM-dd", "HH:mm:ss", "EEE, d MMM yyyy", "yyyy-MM-dd'T'HH:mm:ss.SSS", "hh 'o''clock' a", "yy/M/d H:m:s", "EEEE MMMM", "D", "yyyyMMddHHmmss", "Z", "XXX", "k:K")
+	format := g.c.pick("yyyy-MM-dd", "HH:mm:ss", "EEE, d MMM yyyy", "yyyy-MM-dd'T'HH:mm:ss.SSS", "hh 'o''clock' a",
+		"yy/M/d H:m:s", "EEEE MMMM", "D", "yyyyMMddHHmmss", "Z", "XXX", "k:K")
 	switch g.c.below(5) {
 	case 0:
 		return at + "?string.iso"

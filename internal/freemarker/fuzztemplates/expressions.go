@@ -26,8 +26,10 @@ type variable struct {
 
 func known() []variable {
 	return []variable{
-		{"s", text, false}, {"t", text, false}, {"empty", text, false}, {"n", num, false}, {"m", num, false}, {"b", boolean, false}, {"c", boolean, false},
-		{"ls", listText, false}, {"lt", listText, false}, {"none", listText, false}, {"ln", listNum, false}, {"lo", listObj, false}, {"h", object, false},
+		{"s", text, false}, {"t", text, false}, {"empty", text, false}, {"n", num, false}, {"m", num, false},
+		{"b", boolean, false}, {"c", boolean, false},
+		{"ls", listText, false}, {"lt", listText, false}, {"none", listText, false}, {"ln", listNum, false},
+		{"lo", listObj, false}, {"h", object, false},
 	}
 }
 
@@ -132,39 +134,51 @@ func (g *generator) textExpr() string {
 	e := g.bracket
 	switch g.c.below(26) {
 	case 20:
-		return fmt.Sprintf("%s?%s(%s, 'r')", e(text), g.c.pick("keep_before", "keep_after", "keep_before_last", "keep_after_last"), "r'"+g.regex()+"'")
+		return fmt.Sprintf("%s?%s(%s, 'r')",
+			e(text), g.c.pick("keep_before", "keep_after", "keep_before_last", "keep_after_last"), "r'"+g.regex()+"'")
 	case 21:
-		return fmt.Sprintf("%s?string(%s)", e(num), g.literal(g.c.pick("00", "#,##0", "#,###.00", "$0.0", "0%", "#", ".00", "0.0#", "'n'0", "-0;(0)", "##0.##", "0000000.0", "#,####.#", "currency", "percent", "number", "computer")))
+		return fmt.Sprintf("%s?string(%s)", e(num),
+			g.literal(g.c.pick("00", "#,##0", "#,###.00", "$0.0", "0%", "#", ".00", "0.0#", "'n'0", "-0;(0)",
+				"##0.##", "0000000.0", "#,####.#", "currency", "percent", "number", "computer")))
 	case 22:
-		return fmt.Sprintf("%s?switch(%s, %s, %s, %s, %s)", e(num), g.leaf(num), g.expr(text), g.leaf(num), g.expr(text), g.expr(text))
+		return fmt.Sprintf("%s?switch(%s, %s, %s, %s, %s)",
+			e(num), g.leaf(num), g.expr(text), g.leaf(num), g.expr(text), g.expr(text))
 	case 23:
 		return fmt.Sprintf("%s?ensure_starts_with(%s, %s)", e(text), "'[a-z]+:'", g.literal(g.c.pick("http://", "x", "")))
 	case 24:
-		return fmt.Sprintf("%s?truncate%s(%s, %s)", e(text), g.c.pick("", "_c", "_w"), g.c.pick("2", "5", "6", "9"), g.literal(g.c.pick("...", "", "…", "--")))
+		return fmt.Sprintf("%s?truncate%s(%s, %s)",
+			e(text), g.c.pick("", "_c", "_w"), g.c.pick("2", "5", "6", "9"), g.literal(g.c.pick("...", "", "…", "--")))
 	case 25:
-		return e(text) + g.c.pick("?keep_before('a')?upper_case", "?split('a')?join('b')", "?trim?length + ''", "?word_list?join('_')", "?eval_json!''", "?url?url", "?html?html", "[1]?upper_case", "?contains('a')?c",
-			"?right_pad(6, '-=')", "?left_pad(6)", "?index_of('a') + 'x'", "?last_index_of('a', 2) + 'x'", "?starts_with('a')?string('y', 'n')", "?replace('a', 'aa')?replace('aa', 'a')", "?matches('a')?string")
+		return e(text) + g.c.pick("?keep_before('a')?upper_case", "?split('a')?join('b')", "?trim?length + ''",
+			"?word_list?join('_')", "?eval_json!''", "?url?url", "?html?html", "[1]?upper_case", "?contains('a')?c",
+			"?right_pad(6, '-=')", "?left_pad(6)", "?index_of('a') + 'x'", "?last_index_of('a', 2) + 'x'",
+			"?starts_with('a')?string('y', 'n')", "?replace('a', 'aa')?replace('aa', 'a')", "?matches('a')?string")
 	case 0:
 		return e(text) + " + " + e(text)
 	case 1:
-		return e(text) + "?" + g.c.pick("upper_case", "lower_case", "cap_first", "uncap_first", "capitalize", "trim", "chop_linebreak", "string")
+		return e(text) + "?" +
+			g.c.pick("upper_case", "lower_case", "cap_first", "uncap_first", "capitalize", "trim", "chop_linebreak", "string")
 	case 2:
 		return e(text) + "?" + g.c.pick("html", "xml", "xhtml", "js_string", "json_string", "url", "url_path", "j_string")
 	case 3:
-		return e(num) + "?" + g.c.pick("c", "string", "string.computer", "string('0')", "string('0.00')", "string('#,##0.##')", "string['000.#']", "string('0.###')")
+		return e(num) + "?" + g.c.pick("c", "string", "string.computer", "string('0')", "string('0.00')",
+			"string('#,##0.##')", "string['000.#']", "string('0.###')")
 	case 4:
 		return e(boolean) + "?" + g.c.pick("c", "string('yes', 'no')", "string", "then('on', 'off')", "string('', 'x')")
 	case 5:
-		return fmt.Sprintf("%s?%s(%s, %s)", e(text), g.c.pick("left_pad", "right_pad"), g.c.pick("0", "3", "8", "12"), g.literal(g.c.pick(" ", ".", "ab", "-=")))
+		return fmt.Sprintf("%s?%s(%s, %s)",
+			e(text), g.c.pick("left_pad", "right_pad"), g.c.pick("0", "3", "8", "12"), g.literal(g.c.pick(" ", ".", "ab", "-=")))
 	case 6:
 		return fmt.Sprintf("%s?replace(%s, %s%s)", e(text), part(), part(), g.c.pick("", ", 'f'", ", 'i'", ", 'if'"))
 	case 7:
 		return fmt.Sprintf("%s?replace(r'%s', '%s', 'r')", e(text), g.regex(), g.c.pick("", "x", "<$0>", "[$1]", "\\\\$"))
 	case 8:
-		return fmt.Sprintf("%s?%s(%s)", e(text), g.c.pick("keep_before", "keep_after", "keep_before_last", "keep_after_last", "remove_beginning", "remove_ending",
-			"ensure_starts_with", "ensure_ends_with"), part())
+		return fmt.Sprintf("%s?%s(%s)", e(text),
+			g.c.pick("keep_before", "keep_after", "keep_before_last", "keep_after_last", "remove_beginning", "remove_ending",
+				"ensure_starts_with", "ensure_ends_with"), part())
 	case 9:
-		return fmt.Sprintf("%s?%s(%s)", e(text), g.c.pick("truncate", "truncate_c", "truncate_w"), g.c.pick("5", "8", "3", "20"))
+		return fmt.Sprintf("%s?%s(%s)",
+			e(text), g.c.pick("truncate", "truncate_c", "truncate_w"), g.c.pick("5", "8", "3", "20"))
 	case 10:
 		return fmt.Sprintf("%s?join(%s%s)", e(g.list()), part(), g.c.pick("", ", 'none'", ", '-', '.'"))
 	case 11:
@@ -205,7 +219,8 @@ func (g *generator) printable() kind {
 
 // regex is an expression that Java and RE2 read alike, and that never fits the empty text.
 func (g *generator) regex() string {
-	return g.c.pick("[0-9]+", "a|b", "[^a-z]", "(.)b", "([a-z])([0-9])", "[aeiou]", "^.", "l+", "(\\w)\\.", "-(\\d)", "\\s+", "(?i)W")
+	return g.c.pick("[0-9]+", "a|b", "[^a-z]", "(.)b", "([a-z])([0-9])", "[aeiou]", "^.",
+		"l+", "(\\w)\\.", "-(\\d)", "\\s+", "(?i)W")
 }
 
 func (g *generator) call(k kind) string {
@@ -221,9 +236,11 @@ func (g *generator) numExpr() string {
 	e := g.bracket
 	switch g.c.below(17) {
 	case 14:
-		return g.c.pick("0.1", "3000", "123456789.123456789", "0.0000001", "999999999999999") + g.c.pick("", " * 3", " / 3", " + 0.25", " - 0.0000001")
+		return g.c.pick("0.1", "3000", "123456789.123456789", "0.0000001", "999999999999999") +
+			g.c.pick("", " * 3", " / 3", " + 0.25", " - 0.0000001")
 	case 15:
-		return fmt.Sprintf("(%s %s %s) %s %s", e(num), g.c.pick("/", "*", "%"), g.c.pick("3", "7", "0.3", "-2"), g.c.pick("*", "+", "/", "%"), g.c.pick("3", "11", "-1.5"))
+		return fmt.Sprintf("(%s %s %s) %s %s", e(num), g.c.pick("/", "*", "%"), g.c.pick("3", "7", "0.3", "-2"),
+			g.c.pick("*", "+", "/", "%"), g.c.pick("3", "11", "-1.5"))
 	case 16:
 		return fmt.Sprintf("%s?switch(%s, %s, %s)", e(text), g.expr(text), g.expr(num), g.expr(num))
 	case 0:
@@ -237,7 +254,8 @@ func (g *generator) numExpr() string {
 	case 4:
 		return g.c.pick("'12'", "'1.50'", "'-3'", "'1e2'", "'x1'", "'+4'", "' 5'") + "?number"
 	case 5:
-		return fmt.Sprintf("%s?%s(%s%s)", e(text), g.c.pick("index_of", "last_index_of"), g.literal(g.c.pick("a", "b", "", "1", "e")), g.c.pick("", ", 1", ", 3", ", 100", ", -1"))
+		return fmt.Sprintf("%s?%s(%s%s)", e(text), g.c.pick("index_of", "last_index_of"),
+			g.literal(g.c.pick("a", "b", "", "1", "e")), g.c.pick("", ", 1", ", 3", ", 100", ", -1"))
 	case 6:
 		return fmt.Sprintf("%s?%s(%s)", e(listText), g.c.pick("seq_index_of", "seq_last_index_of"), g.expr(text))
 	case 7:
@@ -265,7 +283,10 @@ func (g *generator) flagExpr() string {
 	case 16:
 		return fmt.Sprintf("(%s)?matches(r'%s', '%s')", e(text), g.regex(), g.c.pick("i", "m", "s", "ism"))
 	case 17:
-		return fmt.Sprintf("%s?is_%s", g.c.pick("(s?matches('a'))", "1..2", "1..", "nil!", "(h?keys)", "ls?map(x -> x)", "'x'?datetime('x')!1", ".data_model", ".main", ".now"), g.c.pick("string", "number", "boolean", "sequence", "hash", "hash_ex", "enumerable", "indexable", "collection", "collection_ex", "date_like", "macro"))
+		return fmt.Sprintf("%s?is_%s",
+			g.c.pick("(s?matches('a'))", "1..2", "1..", "nil!", "(h?keys)", "ls?map(x -> x)", "'x'?datetime('x')!1",
+				".data_model", ".main", ".now"), g.c.pick("string", "number", "boolean", "sequence", "hash", "hash_ex",
+				"enumerable", "indexable", "collection", "collection_ex", "date_like", "macro"))
 	case 18:
 		return e(text) + g.c.pick(" < ", " lt ", " == 1 || b && ", " != ") + e(text)
 	case 0:
@@ -279,17 +300,20 @@ func (g *generator) flagExpr() string {
 	case 4:
 		return "!" + e(boolean)
 	case 5:
-		return g.c.pick("nil", "absent", "h.absent", "s", "h.name", "(absent.x)", "none", "h.tags[0]", "lo[0]", "(lo[1].name)") + g.c.pick("??", "?has_content", "?exists")
+		return g.c.pick("nil", "absent", "h.absent", "s", "h.name", "(absent.x)", "none", "h.tags[0]", "lo[0]",
+			"(lo[1].name)") + g.c.pick("??", "?has_content", "?exists")
 	case 6:
 		return e(kind(g.c.below(int(object)+1))) + "?has_content"
 	case 7:
-		return fmt.Sprintf("%s?%s(%s)", e(text), g.c.pick("contains", "starts_with", "ends_with"), g.literal(g.c.pick("a", "", "b", "1")))
+		return fmt.Sprintf("%s?%s(%s)",
+			e(text), g.c.pick("contains", "starts_with", "ends_with"), g.literal(g.c.pick("a", "", "b", "1")))
 	case 8:
 		return fmt.Sprintf("%s?seq_contains(%s)", e(listText), g.expr(text))
 	case 9:
 		return fmt.Sprintf("%s?seq_contains(%s)", e(listNum), g.expr(num))
 	case 10:
-		return e(kind(g.c.below(int(object)+1))) + "?" + g.c.pick("is_string", "is_number", "is_boolean", "is_sequence", "is_hash", "is_hash_ex", "is_enumerable", "is_indexable",
+		return e(kind(g.c.below(int(object)+1))) + "?" + g.c.pick("is_string", "is_number", "is_boolean",
+			"is_sequence", "is_hash", "is_hash_ex", "is_enumerable", "is_indexable",
 			"is_date", "is_macro", "is_method", "is_directive", "is_collection", "is_node")
 	case 11:
 		for i := len(g.vars) - 1; i >= 0; i-- {
@@ -314,9 +338,11 @@ func (g *generator) listTextExpr() string {
 	case 13:
 		return fmt.Sprintf("%s?sort_by(['name'])?map(o -> o.name)", e(listObj))
 	case 14:
-		return fmt.Sprintf("(%s + %s)?sort", e(listText), g.c.pick("['é', 'E', 'e']", "['web-10', 'web2', 'web 1']", "['_a', 'a', 'A', '1']", "['a', '', ' ']"))
+		return fmt.Sprintf("(%s + %s)?sort",
+			e(listText), g.c.pick("['é', 'E', 'e']", "['web-10', 'web2', 'web 1']", "['_a', 'a', 'A', '1']", "['a', '', ' ']"))
 	case 15:
-		return g.leafOf(listText) + g.c.pick("?filter(x -> x?has_content)", "?filter(x -> x != 'a')?map(x -> x?upper_case)", "?take_while(x -> x?length lt 3)", "?drop_while(x -> x == 'a')") + g.c.pick("", "?reverse", "?sort", "[0..*1]")
+		return g.leafOf(listText) + g.c.pick("?filter(x -> x?has_content)", "?filter(x -> x != 'a')?map(x -> x?upper_case)",
+			"?take_while(x -> x?length lt 3)", "?drop_while(x -> x == 'a')") + g.c.pick("", "?reverse", "?sort", "[0..*1]")
 	case 16:
 		return fmt.Sprintf("%s?split(%s)", e(text), g.literal(g.c.pick("", "aa", "\n", "  ")))
 	case 0:
@@ -324,7 +350,8 @@ func (g *generator) listTextExpr() string {
 	case 1:
 		return e(listText) + "?" + g.c.pick("sort", "reverse", "sort?reverse")
 	case 2:
-		return fmt.Sprintf("%s?split(%s%s)", e(text), g.literal(g.c.pick(",", "a", ".", " ", "b", ";")), g.c.pick("", ", 'i'"))
+		return fmt.Sprintf("%s?split(%s%s)",
+			e(text), g.literal(g.c.pick(",", "a", ".", " ", "b", ";")), g.c.pick("", ", 'i'"))
 	case 3:
 		return fmt.Sprintf("%s?split(r'%s', 'r')", e(text), g.regex())
 	case 4:
@@ -338,7 +365,8 @@ func (g *generator) listTextExpr() string {
 		return fmt.Sprintf("%s?map(%s -> %s)", e(listText), v, g.plain(v, text, text))
 	case 8:
 		v := g.fresh()
-		return fmt.Sprintf("%s?%s(%s -> %s)", e(listText), g.c.pick("filter", "take_while", "drop_while"), v, g.plain(v, text, boolean))
+		return fmt.Sprintf("%s?%s(%s -> %s)",
+			e(listText), g.c.pick("filter", "take_while", "drop_while"), v, g.plain(v, text, boolean))
 	case 9:
 		return e(listObj) + "?map(o -> o.name)"
 	case 10:
@@ -392,7 +420,8 @@ func (g *generator) objectExpr() string {
 	e := g.bracket
 	switch g.c.below(3) {
 	case 0:
-		return fmt.Sprintf("{'name': %s, 'port': %s, 'on': %s, 'tags': %s}", g.expr(text), g.expr(num), g.expr(boolean), g.expr(listText))
+		return fmt.Sprintf("{'name': %s, 'port': %s, 'on': %s, 'tags': %s}",
+			g.expr(text), g.expr(num), g.expr(boolean), g.expr(listText))
 	case 1:
 		return e(object) + " + {'name': " + g.expr(text) + "}"
 	}
@@ -406,7 +435,8 @@ func (g *generator) plain(v string, from, to kind) string {
 	case from == text && to == text:
 		return v + g.c.pick(" + 'x'", "?upper_case", "?trim", "?length + s", "", " + n")
 	case from == text:
-		return g.c.pick(v+" == 'a'", v+"?has_content", v+"?length gt 2", v+"?contains('e')", v+" != s", "b", "ls?seq_contains("+v+")")
+		return g.c.pick(v+" == 'a'", v+"?has_content", v+"?length gt 2", v+"?contains('e')",
+			v+" != s", "b", "ls?seq_contains("+v+")")
 	case from == num && to == num:
 		return v + g.c.pick(" * 2", " + 1", "", " - n", "?abs")
 	case from == num:

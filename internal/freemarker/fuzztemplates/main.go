@@ -1,5 +1,6 @@
-// Command fuzztemplates renders generated templates with our engine and with Debian's FreeMarker, and compares: texts must
-// be equal, and where one fails the other must fail in the same line. A difference is shrunk and printed with its seed.
+// Command fuzztemplates renders generated templates with our engine and with Debian's FreeMarker, and compares: texts
+// must be equal, and where one fails the other must fail in the same line. A difference is shrunk and printed with its
+// seed.
 package main
 
 import (
@@ -25,7 +26,8 @@ const shrinkLimit = 3000
 func main() {
 	var o options
 	flag.DurationVar(&o.time, "time", time.Minute, "how long to go on")
-	flag.Uint64Var(&o.seed, "seed", uint64(time.Now().UnixNano()), "seed of the first template; the next has the next number")
+	flag.Uint64Var(&o.seed, "seed", uint64(time.Now().UnixNano()),
+		"seed of the first template; the next has the next number")
 	flag.IntVar(&o.count, "count", 0, "how many templates; 0 means as many as the time allows")
 	flag.IntVar(&o.stop, "stop", 5, "end after so many differences")
 	flag.Parse()

@@ -39,7 +39,8 @@ func TestEngineAgrees(t *testing.T) {
 		if err != nil {
 			t.Fatal(err)
 		}
-		if (c.Expected != nil && (got.Failed || got.Text != *c.Expected)) || (c.Expected == nil && (!got.Failed || got.Line != c.Error.Line)) {
+		if (c.Expected != nil && (got.Failed || got.Text != *c.Expected)) ||
+			(c.Expected == nil && (!got.Failed || got.Line != c.Error.Line)) {
 			t.Errorf("%s: the reference gives %+v", c.Name, got)
 		}
 	}

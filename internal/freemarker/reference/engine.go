@@ -87,10 +87,12 @@ func (e *Engine) start(ctx context.Context, jar string) error {
 	if err := os.WriteFile(source, program, 0o600); err != nil {
 		return fmt.Errorf("writing the program: %w", err)
 	}
-	if out, err := exec.CommandContext(ctx, "javac", "-nowarn", "-encoding", "UTF-8", "-cp", jar, "-d", e.dir, source).CombinedOutput(); err != nil {
+	if out, err := exec.CommandContext(ctx, "javac", "-nowarn", "-encoding", "UTF-8", "-cp", jar, "-d",
+		e.dir, source).CombinedOutput(); err != nil {
 		return fmt.Errorf("compiling the program: %w: %s", err, out)
 	}
-	e.cmd = exec.CommandContext(ctx, "java", "-Xss4m", "-Xmx512m", "-XX:+UseSerialGC", "-cp", jar+string(os.PathListSeparator)+e.dir, "Reference")
+	e.cmd = exec.CommandContext(ctx, "java", "-Xss4m", "-Xmx512m", "-XX:+UseSerialGC", "-cp",
+		jar+string(os.PathListSeparator)+e.dir, "Reference")
 	e.cmd.Stderr = e.log
 	in, err := e.cmd.StdinPipe()
 	if err != nil {
@@ -127,12 +129,16 @@ func (e *Engine) Render(template, data string) (Answer, error) {
 	if len(body) < 4 {
 		return Answer{}, fmt.Errorf("the process answers %d bytes of an error", len(body))
 	}
-	return Answer{Failed: true, Parse: kind == 'p', Line: int(int32(binary.BigEndian.Uint32(body))), Message: string(body[4:])}, nil
+	return Answer{
+		Failed:  true,
+		Parse:   kind == 'p',
+		Line:    int(int32(binary.BigEndian.Uint32(body))),
+		Message: string(body[4:]),
+	}, nil
 }
 
-// Time renders several times, parsing in each round or once, and gives the processor time of the rounds, without that of
-// Java's own threads, and their text. A
-// template that fails is an error.
+// Time renders several times, parsing in each round or once, and gives the processor time of the rounds, without that
+// of Java's own threads, and their text. A template that fails is an error.
 func (e *Engine) Time(rounds int, parse bool, template, data string) (time.Duration, string, error) {
 	kind, body, err := e.ask(rounds, parse, template, data)
 	if err != nil {

@@ -37,7 +37,8 @@ func (p *patch) add(h hunk) error {
 				taken = keepValues(old, added)
 			}
 			if taken == 0 {
-				return fmt.Errorf("line %d no longer has the value of %s, and no other value of a setting explains the text", i+1, old.values[0].code)
+				return fmt.Errorf("line %d no longer has the value of %s, and no other value of a setting explains the text",
+					i+1, old.values[0].code)
 			}
 		case len(added) >= h.to-i: // a line stays inside the condition of the one that it replaces
 			taken = 1
@@ -66,7 +67,8 @@ func (p *patch) placeBefore(i int) int {
 	return p.output[i].source
 }
 
-// keepValues marks the values of an old line in the first new line that has them all. It returns the number of lines up to that one, or 0.
+// keepValues marks the values of an old line in the first new line that has them all. It returns the number of lines up
+// to that one, or 0.
 func keepValues(old outputLine, added []outputLine) int {
 	for i := range added {
 		var values []span
@@ -87,7 +89,8 @@ func keepValues(old outputLine, added []outputLine) int {
 	return 0
 }
 
-// indexWord returns where a text has a value after from. It returns -1 unless the value is there once, and no part of a longer word.
+// indexWord returns where a text has a value after from. It returns -1 unless the value is there once, and no part of a
+// longer word.
 func indexWord(text, value string, from int) int {
 	if value == "" || strings.Count(text[from:], value) != 1 {
 		return -1

@@ -97,7 +97,8 @@ func (t Template) trace(lines []line, changed Settings) ([]outputLine, error) {
 	for text := range strings.Lines(marked) {
 		o := outputLine{text: withoutMarks(text), source: noSource}
 		if mark := lineMarks.FindStringSubmatch(text); mark != nil && strings.HasPrefix(text, mark[0]) {
-			if i, err := strconv.Atoi(mark[1]); err == nil && i < len(lines) && o.locateValues(text, lines[i]) && uses[mark[0]] == 1 {
+			if i, err := strconv.Atoi(mark[1]); err == nil && i < len(lines) &&
+				o.locateValues(text, lines[i]) && uses[mark[0]] == 1 {
 				o.source = i
 			}
 		}
@@ -107,7 +108,8 @@ func (t Template) trace(lines []line, changed Settings) ([]outputLine, error) {
 	return output, nil
 }
 
-// withMarks returns a template with marks. Blank lines and those with tags get none, since that would change which spaces are stripped.
+// withMarks returns a template with marks. Blank lines and those with tags get none, since that would change which
+// spaces are stripped.
 func withMarks(lines []line) string {
 	var b strings.Builder
 	for i, l := range lines {
@@ -146,7 +148,8 @@ func (o *outputLine) locateValues(marked string, source line) bool {
 // traceBlankLines finds the sources of blank lines by those of their neighbors.
 func traceBlankLines(output []outputLine, lines []line) {
 	follow := func(o *outputLine, expected, step int) (next int) {
-		if o.source == noSource && expected >= 0 && expected < len(lines) && lines[expected].blank() && lines[expected].literal == o.text {
+		if o.source == noSource && expected >= 0 && expected < len(lines) &&
+			lines[expected].blank() && lines[expected].literal == o.text {
 			o.source = expected
 		}
 		if o.source == noSource {

@@ -1,7 +1,7 @@
 // Package unrender carries the edits of a rendered text back into its template and its settings.
 //
-// The edited text is not trusted. A result has no tag or interpolation that the template lacked, turns no interpolation into its value,
-// and is rendered again to prove that it gives the edited text.
+// The edited text is not trusted. A result has no tag or interpolation that the template lacked, turns no interpolation
+// into its value, and is rendered again to prove that it gives the edited text.
 package unrender
 
 import (
@@ -33,8 +33,8 @@ type Template struct {
 	Render func(text string, replaced Settings) (string, error)
 }
 
-// Carry returns the text of the template and the changed settings with which it renders as found. It prefers to change settings. Errors
-// name lines, but repeat nothing of found.
+// Carry returns the text of the template and the changed settings with which it renders as found. It prefers to change
+// settings. Errors name lines, but repeat nothing of found.
 func (t Template) Carry(found string) (string, Settings, error) {
 	parsed, err := freemarker.Parse("template", t.Text, t.Options)
 	if err != nil {
@@ -127,7 +127,8 @@ var (
 	digits  = regexp.MustCompile(`^"\d+"$`)
 )
 
-// likeValue returns a text as a value of the same kind as old, or nil. A number that got further words is an edit of its line.
+// likeValue returns a text as a value of the same kind as old, or nil. A number that got further words is an edit of
+// its line.
 func likeValue(old json.RawMessage, text string) json.RawMessage {
 	switch {
 	case number.Match(old) && number.MatchString(text), boolean.Match(old) && boolean.MatchString(text):

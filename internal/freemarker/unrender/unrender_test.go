@@ -14,7 +14,12 @@ import (
 
 func templateOf(text, start, end string) Template {
 	t := Template{Text: text, Options: freemarker.Options{Start: start, End: end}}
-	t.Settings = Settings{"port": []byte("80"), "name": []byte(`"shop"`), "tls": []byte("true"), "all": []byte(`["a","b"]`)}
+	t.Settings = Settings{
+		"port": []byte("80"),
+		"name": []byte(`"shop"`),
+		"tls":  []byte("true"),
+		"all":  []byte(`["a","b"]`),
+	}
 	t.Render = func(text string, replaced Settings) (string, error) {
 		settings := maps.Clone(t.Settings)
 		maps.Copy(settings, replaced)
@@ -45,12 +50,16 @@ func TestCarry(t *testing.T) {
 		"taken branch":       {"<#if !tls>\nx\n<#else>\nx\n</#if>\n", "y\n", "<#if !tls>\nx\n<#else>\ny\n</#if>\n", ""},
 		"across a condition": {"<#if tls>\na\n</#if>\nb\n", "A\nB\n", "<#if tls>\nA\n</#if>\nB\n", ""},
 		"around a loop":      {loop, "top\nserver a\nserver b\nend\n", "top\n" + loop + "end\n", ""},
-		"number":             {"${name}:${port?c}\n${port+1}\n", "shop:8080\n8081\n", "${name}:${port?c}\n${port+1}\n", `{"port":8080}`},
-		"two settings":       {"n ${name}\nt ${tls?c}\n", "n 3.10\nt false\n", "n ${name}\nt ${tls?c}\n", `{"name":"3.10","tls":false}`},
-		"setting and line":   {"p ${port}\n", "p 81\nx\n", "p ${port}\nx\n", `{"port":81}`},
-		"code":               {"a\n", "a\n${secret}\n", "a\n<#noparse>${secret}</#noparse>\n", ""},
-		"escaped before":     {"<#noparse>${a}</#noparse>\n", "${b}\n", "<#noparse>${b}</#noparse>\n", ""},
-		"inside noparse":     {"<#noparse>a\n${a}\n</#noparse>", "a\n${b}\n", "<#noparse>a\n${b}\n</#noparse>", ""},
+		"number": {
+			"${name}:${port?c}\n${port+1}\n", "shop:8080\n8081\n", "${name}:${port?c}\n${port+1}\n", `{"port":8080}`,
+		},
+		"two settings": {
+			"n ${name}\nt ${tls?c}\n", "n 3.10\nt false\n", "n ${name}\nt ${tls?c}\n", `{"name":"3.10","tls":false}`,
+		},
+		"setting and line": {"p ${port}\n", "p 81\nx\n", "p ${port}\nx\n", `{"port":81}`},
+		"code":             {"a\n", "a\n${secret}\n", "a\n<#noparse>${secret}</#noparse>\n", ""},
+		"escaped before":   {"<#noparse>${a}</#noparse>\n", "${b}\n", "<#noparse>${b}</#noparse>\n", ""},
+		"inside noparse":   {"<#noparse>a\n${a}\n</#noparse>", "a\n${b}\n", "<#noparse>a\n${b}\n</#noparse>", ""},
 	} {
 		text, changed, err := templateOf(c.template, "${", "}").Carry(c.found)
 		settings, _ := json.Marshal(changed)
@@ -72,7 +81,8 @@ func TestCarryRefusesToFlatten(t *testing.T) {
 		"code as value":   {"n ${name}\n", "n ${secret}\n", "${name}"},
 		"eval":            {"${'1'?eval}\n", "1\nx\n", "as code"},
 	} {
-		if text, _, err := templateOf(c.template, "${", "}").Carry(c.found); err == nil || !strings.Contains(err.Error(), c.want) {
+		if text, _, err := templateOf(c.template, "${", "}").Carry(c.found); err == nil ||
+			!strings.Contains(err.Error(), c.want) {
 			t.Errorf("%s: %q, %v", name, text, err)
 		}
 	}
@@ -80,7 +90,10 @@ func TestCarryRefusesToFlatten(t *testing.T) {
 
 // Any line can be added, and it stays text under other settings.
 func FuzzCarry(f *testing.F) {
-	for _, line := range []string{"${secret}", "@@secret@@", "#{port}", "</#noparse>${secret}<#noparse>", "</#noparse >@@secret@@", "<#--", "<@x/>", "<#if port=1>x</#if>"} {
+	for _, line := range []string{
+		"${secret}", "@@secret@@", "#{port}", "</#noparse>${secret}<#noparse>",
+		"</#noparse >@@secret@@", "<#--", "<@x/>", "<#if port=1>x</#if>",
+	} {
 		f.Add(line)
 	}
 	f.Fuzz(func(t *testing.T, line string) {
@@ -88,7 +101,8 @@ func FuzzCarry(f *testing.F) {
 			return
 		}
 		for _, template := range []Template{
-			templateOf("p ${port}\nend\n", "${", "}"), templateOf("p @@port@@\nend\n", "@@", "@@"), templateOf("p ${port}<#noparse>\nend\n</#noparse>", "${", "}"),
+			templateOf("p ${port}\nend\n", "${", "}"), templateOf("p @@port@@\nend\n", "@@", "@@"),
+			templateOf("p ${port}<#noparse>\nend\n</#noparse>", "${", "}"),
 		} {
 			text, _, err := template.Carry("p 80\n" + line + "\nend\n")
 			if err != nil {

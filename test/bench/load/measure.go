@@ -166,9 +166,16 @@ func timed(ctx context.Context, c config, clients []*client) (result, error) {
 	}
 	slices.Sort(took)
 	ms := func(q float64) float64 { return float64(took[int(q*float64(len(took)-1))].Nanoseconds()) / 1e6 }
-	return result{Ops: len(took), Seconds: elapsed.Seconds(), Rate: float64(len(took)) / elapsed.Seconds(),
-		P50: ms(0.5), P99: ms(0.99), Max: ms(1), CPU: float64((after.processes - before.processes).Microseconds()) / float64(len(took)),
-		Idle: float64(after.idle-before.idle) / float64(max(after.all-before.all, 1))}, nil
+	return result{
+		Ops:     len(took),
+		Seconds: elapsed.Seconds(),
+		Rate:    float64(len(took)) / elapsed.Seconds(),
+		P50:     ms(0.5),
+		P99:     ms(0.99),
+		Max:     ms(1),
+		CPU:     float64((after.processes - before.processes).Microseconds()) / float64(len(took)),
+		Idle:    float64(after.idle-before.idle) / float64(max(after.all-before.all, 1)),
+	}, nil
 }
 
 // readBack counts the keys whose last acknowledged value is missing.

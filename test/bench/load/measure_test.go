@@ -54,7 +54,15 @@ func (s *fakeStore) close() error { return nil }
 func measured(t *testing.T, s *fakeStore, op string) (result, error) {
 	t.Helper()
 	s.values = map[string]string{}
-	c := config{nodes: []string{"a", "b", "c"}, op: op, clients: 6, keys: 4, size: 128, warm: time.Millisecond, run: 20 * time.Millisecond}
+	c := config{
+		nodes:   []string{"a", "b", "c"},
+		op:      op,
+		clients: 6,
+		keys:    4,
+		size:    128,
+		warm:    time.Millisecond,
+		run:     20 * time.Millisecond,
+	}
 	return measure(t.Context(), c, func(string) (store, error) { return s, nil })
 }
 
@@ -71,10 +79,12 @@ func TestMeasureReportsFaultyServer(t *testing.T) {
 	if r, err := measured(t, &fakeStore{losesWrites: true}, "put"); err == nil && r.Missing == 0 {
 		t.Errorf("lost writes were not reported: %+v", r)
 	}
-	if _, err := measured(t, &fakeStore{sameVersion: true}, "put"); err == nil || !strings.Contains(err.Error(), "lost or applied twice") {
+	if _, err := measured(t, &fakeStore{sameVersion: true}, "put"); err == nil ||
+		!strings.Contains(err.Error(), "lost or applied twice") {
 		t.Errorf("versions that do not grow: %v", err)
 	}
-	if _, err := measured(t, &fakeStore{wrongReads: true}, "get"); err == nil || !strings.Contains(err.Error(), "expected") {
+	if _, err := measured(t, &fakeStore{wrongReads: true}, "get"); err == nil ||
+		!strings.Contains(err.Error(), "expected") {
 		t.Errorf("a read of another value: %v", err)
 	}
 }

@@ -22,8 +22,12 @@ type restStore struct {
 
 func openREST(node, org, token string) *restStore {
 	return &restStore{
-		http: &http.Client{Timeout: time.Minute, Transport: &http.Transport{DisableCompression: true, MaxIdleConnsPerHost: 1}},
-		base: "http://" + node + "/api/organizations/" + org + "/settings/", token: token,
+		http: &http.Client{
+			Timeout:   time.Minute,
+			Transport: &http.Transport{DisableCompression: true, MaxIdleConnsPerHost: 1},
+		},
+		base:  "http://" + node + "/api/organizations/" + org + "/settings/",
+		token: token,
 	}
 }
 

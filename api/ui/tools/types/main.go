@@ -1,4 +1,5 @@
-// Command types prints the documents of the REST API as TypeScript declarations, against which make ui-check checks the web interface.
+// Command types prints the documents of the REST API as TypeScript declarations, against which make ui-check checks the
+// web interface.
 package main
 
 import (

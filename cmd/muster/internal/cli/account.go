@@ -8,10 +8,12 @@ import (
 )
 
 func invitationColumns() []model.Column {
-	return columns("ORGANIZATION", "organization", "ENVIRONMENT", "environment", "HOST", "host", "GROUP", "group", "BY", "by", "SINCE", "created", "ACCEPTED", "accepted")
+	return columns("ORGANIZATION", "organization", "ENVIRONMENT", "environment", "HOST", "host", "GROUP",
+		"group", "BY", "by", "SINCE", "created", "ACCEPTED", "accepted")
 }
 
-// confirmPassword is the request of a command that changes how an account logs in. In a session, it adds the user's password.
+// confirmPassword is the request of a command that changes how an account logs in. In a session, it adds the user's
+// password.
 func confirmPassword(s *session, op *client.Op) (err error) {
 	switch file := s.value("password-file"); {
 	case s.value("user") != "" || s.value("appkey-file") != "":
@@ -23,21 +25,56 @@ func confirmPassword(s *session, op *client.Op) (err error) {
 	return err
 }
 
-// accountCommand returns the commands for the user's own account. Linking a login at an OpenID provider needs a browser, so it is not here.
+// accountCommand returns the commands for the user's own account. Linking a login at an OpenID provider needs a
+// browser, so it is not here.
 func accountCommand() command {
 	code := func(s *session) (string, error) { return s.ask("Code", "code", "type it, or send it there") }
-	return command{use: "account", short: "Your own account: sessions, and registering one",
-		example: "  muster account sessions\n  muster account revoke ID\n  muster account confirm      # asks for the token of the mail",
+	return command{
+		use:   "account",
+		short: "Your own account: sessions, and registering one",
+		example: "  muster account sessions\n  muster account revoke ID\n" +
+			"  muster account confirm      # asks for the token of the mail",
 		sub: []command{
-			{use: "show", short: "Show who you are", route: "account.show",
-				columns: columns("NAME", "username", "FULL NAME", "fullname", "EMAIL", "email", "ADMIN", "admin", "CODES", "totp", "SESSION", "session")},
-			{use: "sessions", short: "List your sessions", route: "account.sessions.list", list: true, columns: sessionColumns()},
+			{
+				use:   "show",
+				short: "Show who you are",
+				route: "account.show",
+				columns: columns("NAME", "username", "FULL NAME", "fullname", "EMAIL", "email", "ADMIN",
+					"admin", "CODES", "totp", "SESSION", "session"),
+			},
+			{
+				use:     "sessions",
+				short:   "List your sessions",
+				route:   "account.sessions.list",
+				list:    true,
+				columns: sessionColumns(),
+			},
 			{use: "revoke ID", short: "End one of your sessions", route: "account.sessions.delete"},
-			{use: "invitations", short: "List the organizations and groups that you are invited to", route: "account.invitations.list", list: true, columns: invitationColumns()},
-			{use: "accept ORGANIZATION", short: "Accept all invitations to an organization; its administrators then see your name and mail address",
-				route: "account.invitations.accept", list: true, columns: invitationColumns()},
-			{use: "decline ORGANIZATION", short: "Decline all invitations to an organization", route: "account.invitations.decline"},
-			{use: "register NAME", short: "Register an account, if the server allows that", access: asGuest, route: "account.register", extra: 1,
+			{
+				use:     "invitations",
+				short:   "List the organizations and groups that you are invited to",
+				route:   "account.invitations.list",
+				list:    true,
+				columns: invitationColumns(),
+			},
+			{
+				use:     "accept ORGANIZATION",
+				short:   "Accept all invitations to an organization; its administrators then see your name and mail address",
+				route:   "account.invitations.accept",
+				list:    true,
+				columns: invitationColumns(),
+			},
+			{
+				use:   "decline ORGANIZATION",
+				short: "Decline all invitations to an organization",
+				route: "account.invitations.decline",
+			},
+			{
+				use:    "register NAME",
+				short:  "Register an account, if the server allows that",
+				access: asGuest,
+				route:  "account.register",
+				extra:  1,
 				flags: func(f *pflag.FlagSet) {
 					f.String("new-password-file", "", "file holding the password of the new account")
 					f.String("email", "", "mail address, where the confirmation goes")
@@ -48,37 +85,78 @@ func accountCommand() command {
 						return usagef("give --new-password-file and --email")
 					}
 					password, err := readSecret(s.text("new-password-file"))
-					op.Body = map[string]any{"username": s.args[0], "password": password, "email": s.text("email"), "fullname": s.text("fullname")}
+					op.Body = map[string]any{
+						"username": s.args[0],
+						"password": password,
+						"email":    s.text("email"),
+						"fullname": s.text("fullname"),
+					}
 					return err
-				}},
-			{use: "confirm", short: "Confirm a registration with the token of its mail, which is asked for or read from standard input", access: asGuest, route: "account.confirm",
+				},
+			},
+			{
+				use:    "confirm",
+				short:  "Confirm a registration with the token of its mail, which is asked for or read from standard input",
+				access: asGuest,
+				route:  "account.confirm",
 				request: func(s *session, op *client.Op) error {
 					token, err := s.ask("Token", "token", "type it, or send it there")
 					op.Body = map[string]string{"token": token}
 					return err
-				}},
-			{use: "codes", short: "One-time codes (TOTP) of your account",
-				example: "  muster account codes begin      # asks for your password, and prints the secret and an address for an authenticator\n" +
-					"  muster account codes confirm    # asks for the first code; from then on logins need one\n  muster account codes off        # asks for the present one",
+				},
+			},
+			{
+				use:   "codes",
+				short: "One-time codes (TOTP) of your account",
+				example: "  muster account codes begin      # asks for your password, and prints the secret and an address for " +
+					"an authenticator\n" +
+					"  muster account codes confirm    # asks for the first code; from then on logins need one\n" +
+					"  muster account codes off        # asks for the present one",
 				sub: []command{
-					{use: "begin", short: "Create a secret for an authenticator app; it is shown only now", route: "account.totp.begin", request: confirmPassword,
-						columns: columns("SECRET", "secret", "URI", "uri")},
-					{use: "confirm", short: "Turn on one-time codes, with a first code: it is asked for, or read from standard input", route: "account.totp.confirm",
+					{
+						use:     "begin",
+						short:   "Create a secret for an authenticator app; it is shown only now",
+						route:   "account.totp.begin",
+						request: confirmPassword,
+						columns: columns("SECRET", "secret", "URI", "uri"),
+					},
+					{
+						use:   "confirm",
+						short: "Turn on one-time codes, with a first code: it is asked for, or read from standard input",
+						route: "account.totp.confirm",
 						request: func(s *session, op *client.Op) (err error) {
 							var text string
 							text, err = code(s)
 							op.Body = map[string]string{"code": text}
 							return err
-						}},
-					{use: "off", short: "Turn off one-time codes; the current code is asked for, or read from standard input", route: "account.totp.delete",
+						},
+					},
+					{
+						use:   "off",
+						short: "Turn off one-time codes; the current code is asked for, or read from standard input",
+						route: "account.totp.delete",
 						request: func(s *session, op *client.Op) (err error) {
 							if op.Code, err = code(s); err != nil {
 								return err
 							}
 							return confirmPassword(s, op)
-						}},
-				}},
-			{use: "identities", short: "List your logins at OpenID providers", route: "account.identities.list", list: true, columns: identityColumns()},
-			{use: "unlink ID", short: "Remove a login at an OpenID provider; ends your sessions", route: "account.identities.delete", request: confirmPassword},
-		}}
+						},
+					},
+				},
+			},
+			{
+				use:     "identities",
+				short:   "List your logins at OpenID providers",
+				route:   "account.identities.list",
+				list:    true,
+				columns: identityColumns(),
+			},
+			{
+				use:     "unlink ID",
+				short:   "Remove a login at an OpenID provider; ends your sessions",
+				route:   "account.identities.delete",
+				request: confirmPassword,
+			},
+		},
+	}
 }

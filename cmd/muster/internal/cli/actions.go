@@ -17,10 +17,12 @@ import (
 	"github.com/muster-hq/muster/fsm/rules/rollout"
 )
 
-// actionFunc completes the action of a command with a selector. The arguments are those for one host; that for HOST is empty.
+// actionFunc completes the action of a command with a selector. The arguments are those for one host; that for HOST is
+// empty.
 type actionFunc func(s *session, a *model.HostAction) error
 
-// selectionAction returns the action that a command carries out with -q, and what completes it. The name is "" if it has none.
+// selectionAction returns the action that a command carries out with -q, and what completes it. The name is "" if it
+// has none.
 func (c command) selectionAction() (name string, complete actionFunc) {
 	for _, action := range hostActionDefinitions() {
 		for _, route := range action.Routes {
@@ -189,7 +191,8 @@ func (s *session) onSelection(action string, complete actionFunc) (err error) {
 	return s.confirmPauses(op.Params["org"], plan.Selected)
 }
 
-// planAction returns the plan of a request. If the value of a setting is refused, it tries it as text, like sendSetting.
+// planAction returns the plan of a request. If the value of a setting is refused, it tries it as text, like
+// sendSetting.
 func (s *session) planAction(op client.Op, req *model.ActionRequest) (plan model.Plan, err error) {
 	req.DryRun = true
 	err = s.cl.Call(s.ctx, op, &plan)
@@ -205,15 +208,36 @@ func (s *session) planAction(op client.Op, req *model.ActionRequest) (plan model
 // hostActions returns the commands for moving, reapplying and pausing hosts.
 func hostActions() []command {
 	return []command{
-		{use: "move HOST ENVIRONMENT", short: "Move a host to another environment", route: "hosts.update", extra: 1, waits: waitsForAll,
-			request: func(s *session, op *client.Op) error { op.Body = map[string]any{"environment": s.args[1]}; return nil }},
-		{use: "reapply HOST [APPLICATION FILE]", short: "Apply the whole description again, or one file", route: "host.applications.files.update", waits: waitsForHost, run: reapplyHost,
+		{
+			use:   "move HOST ENVIRONMENT",
+			short: "Move a host to another environment",
+			route: "hosts.update",
+			extra: 1,
+			waits: waitsForAll,
+			request: func(s *session, op *client.Op) error {
+				op.Body = map[string]any{"environment": s.args[1]}
+				return nil
+			},
+		},
+		{
+			use:   "reapply HOST [APPLICATION FILE]",
+			short: "Apply the whole description again, or one file",
+			route: "host.applications.files.update",
+			waits: waitsForHost,
+			run:   reapplyHost,
 			long: "Apply the whole description again, or write one file again, whether or not drift was reported.\n" +
 				"To put back only what has drifted, use muster drift reapply.",
-			example: "  muster host reapply web1 --wait\n  muster host reapply web1 nginx nginx.conf --dry-run\n  muster host reapply -q state:not-applied --batch 5"},
-		{use: "pause HOST", short: "Begin a maintenance window, during which changes wait and no drift is corrected", route: "hosts.pause",
-			long: "Begin a maintenance window. The host gets no changes until it expires, or until muster host resume. A change that has\n" +
-				"begun ends first, and drift is still reported, but not corrected. The command waits until the agent confirms that, and\n" +
+			example: "  muster host reapply web1 --wait\n  muster host reapply web1 nginx nginx.conf --dry-run\n" +
+				"  muster host reapply -q state:not-applied --batch 5",
+		},
+		{
+			use:   "pause HOST",
+			short: "Begin a maintenance window, during which changes wait and no drift is corrected",
+			route: "hosts.pause",
+			long: "Begin a maintenance window. The host gets no changes until it expires, or until muster host resume. " +
+				"A change that has\n" +
+				"begun ends first, and drift is still reported, but not corrected. " +
+				"The command waits until the agent confirms that, and\n" +
 				"warns if it does not. To pause the machine itself, use muster machine pause HOST.",
 			example: "  muster host pause web1 --for 2h --reason 'new disks'\n  muster host pause -q label.rack:7 --for 30m",
 			send:    pauseHost,
@@ -225,7 +249,8 @@ func hostActions() []command {
 			request: func(s *session, op *client.Op) error {
 				op.Body = model.HostAction{For: s.text("for"), Reason: s.text("reason")}
 				return nil
-			}},
+			},
+		},
 		{use: "resume HOST", short: "End the maintenance window of a host", route: "hosts.resume"},
 	}
 }

@@ -34,41 +34,87 @@ It is repeated until somebody reapplies, adopts or waives, or the drift ends. Un
 // answerCommands returns the subcommands of muster drift for the answers to drift.
 func answerCommands() []command {
 	return append(closingAnswers(), []command{
-		{use: "ask HOST RESOURCE", short: "Ask somebody what to do about drift", long: askHelp + resourceHelp, route: "host.drift.ask", extra: 1,
+		{
+			use:     "ask HOST RESOURCE",
+			short:   "Ask somebody what to do about drift",
+			long:    askHelp + resourceHelp,
+			route:   "host.drift.ask",
+			extra:   1,
 			example: "  muster drift ask web1 /etc/motd --to web-team --message 'Is this edit to stay?'",
-			request: answerRequest, send: printAnswered(questionColumns(), "asked about"),
+			request: answerRequest,
+			send:    printAnswered(questionColumns(), "asked about"),
 			flags: func(f *pflag.FlagSet) {
 				f.String("to", "", "who should answer, such as a user or a team; the notice names them")
 				f.StringP("message", "m", "", "the question")
 				f.String("remind", "1d", "time between reminders, from 1m to 30d")
-			}},
-		{use: "revoke HOST RESOURCE", short: "End a waiver, so that the drift counts again", route: "host.drift.revoke", extra: 1,
-			example: "  muster drift revoke web1 /etc/motd", request: answerRequest, send: printAnswered(waiverColumns(), "revoked the waiver for")},
-		{use: "waivers [HOST]", short: "List the waivers", flags: queryFlag, run: listAnswers("waivers.list", waiverColumns()),
-			example: "  muster drift waivers\n  muster drift waivers -q env:prod"},
-		{use: "questions [HOST]", short: "List the open questions", run: listAnswers("questions.list", questionColumns()),
+			},
+		},
+		{
+			use:     "revoke HOST RESOURCE",
+			short:   "End a waiver, so that the drift counts again",
+			route:   "host.drift.revoke",
+			extra:   1,
+			example: "  muster drift revoke web1 /etc/motd",
+			request: answerRequest,
+			send:    printAnswered(waiverColumns(), "revoked the waiver for"),
+		},
+		{
+			use:     "waivers [HOST]",
+			short:   "List the waivers",
+			flags:   queryFlag,
+			run:     listAnswers("waivers.list", waiverColumns()),
+			example: "  muster drift waivers\n  muster drift waivers -q env:prod",
+		},
+		{
+			use:     "questions [HOST]",
+			short:   "List the open questions",
+			run:     listAnswers("questions.list", questionColumns()),
 			example: "  muster drift questions --to web-team\n  muster drift questions --all",
 			flags: func(f *pflag.FlagSet) {
 				queryFlag(f)
 				f.String("to", "", "only those for this addressee")
 				f.Bool("all", false, "also those that were closed in the last 7 days, with their answers")
-			}},
+			},
+		},
 	}...)
 }
 
 // closingAnswers returns the commands that close a question.
 func closingAnswers() []command {
 	return []command{
-		{use: "reapply HOST [RESOURCE]", short: "Put the described state back", route: "host.drift.reapply", extra: 1, waits: waitsForHost, run: reapplyDrift,
+		{
+			use:     "reapply HOST [RESOURCE]",
+			short:   "Put the described state back",
+			route:   "host.drift.reapply",
+			extra:   1,
+			waits:   waitsForHost,
+			run:     reapplyDrift,
 			long:    "Reapply one drifted resource, or all of a host. A waived resource is reapplied only if you name it and its host." + resourceHelp,
-			example: "  muster drift reapply web1 --wait\n  muster drift reapply applications/web/files/site -q env:Prod --batch 10%"},
-		{use: "adopt HOST RESOURCE", short: "Make the actual state the described one, after a review", long: adoptHelp + resourceHelp,
-			route: "host.drift.adopt", extra: 1, waits: waitsForAll, flags: adoptFlags, send: adoptDrift,
-			example: "  muster drift adopt web1 /etc/motd\n  muster drift adopt web1 /etc/motd --accept PROPOSAL --batch 10% --wait"},
-		{use: "waive HOST RESOURCE", short: "Accept drift until a date, with a reason", long: waiveHelp + resourceHelp,
-			route: "host.drift.waive", extra: 1, flags: waiveFlags, request: answerRequest, send: printAnswered(waiverColumns(), "waived"),
+			example: "  muster drift reapply web1 --wait\n  muster drift reapply applications/web/files/site -q env:Prod --batch 10%",
+		},
+		{
+			use:     "adopt HOST RESOURCE",
+			short:   "Make the actual state the described one, after a review",
+			long:    adoptHelp + resourceHelp,
+			route:   "host.drift.adopt",
+			extra:   1,
+			waits:   waitsForAll,
+			flags:   adoptFlags,
+			send:    adoptDrift,
+			example: "  muster drift adopt web1 /etc/motd\n  muster drift adopt web1 /etc/motd --accept PROPOSAL --batch 10% --wait",
+		},
+		{
+			use:     "waive HOST RESOURCE",
+			short:   "Accept drift until a date, with a reason",
+			long:    waiveHelp + resourceHelp,
+			route:   "host.drift.waive",
+			extra:   1,
+			flags:   waiveFlags,
+			request: answerRequest,
+			send:    printAnswered(waiverColumns(), "waived"),
 			example: "  muster drift waive web1 /etc/motd --until 2030-03-31 --reason 'notice of the migration'\n" +
-				"  muster drift waive applications/web/services/nginx -q env:Dev --for 12h --reason 'load test'"},
+				"  muster drift waive applications/web/services/nginx -q env:Dev --for 12h --reason 'load test'",
+		},
 	}
 }
 
@@ -85,11 +131,13 @@ func waiveFlags(f *pflag.FlagSet) {
 }
 
 func waiverColumns() []model.Column {
-	return columns("HOST", "host", "ENVIRONMENT", "environment", "RESOURCE", "resource", "UNTIL", "until", "BY", "by", "REASON", "reason")
+	return columns("HOST", "host", "ENVIRONMENT", "environment", "RESOURCE", "resource",
+		"UNTIL", "until", "BY", "by", "REASON", "reason")
 }
 
 func questionColumns() []model.Column {
-	return columns("HOST", "host", "ENVIRONMENT", "environment", "RESOURCE", "resource", "SINCE", "since", "BY", "by", "TO", "to", "MESSAGE", "message")
+	return columns("HOST", "host", "ENVIRONMENT", "environment", "RESOURCE", "resource", "SINCE", "since",
+		"BY", "by", "TO", "to", "MESSAGE", "message")
 }
 
 // answerAction completes a waiver, its revocation or a question from the command line.
@@ -251,13 +299,16 @@ func (s *session) proposeAdoption(op client.Op) (string, error) {
 
 // acceptCommand returns the command line that accepts a proposal in the waves of its review.
 func (s *session) acceptCommand(op client.Op, a *model.Adoption) string {
-	words := []string{"muster drift adopt", model.ShellWord(s.args[0]), model.ShellWord(a.Resource), "--accept", a.Proposal, "--wait"}
+	words := []string{
+		"muster drift adopt", model.ShellWord(s.args[0]), model.ShellWord(a.Resource), "--accept", a.Proposal, "--wait",
+	}
 	for _, flag := range waveFlagNames() {
 		if s.cmd.Flags().Changed(flag) {
 			words = append(words, "--"+flag, model.ShellWord(s.text(flag)))
 		}
 	}
-	return strings.Join(append(words, "-E", model.ShellWord(op.Params["env"]), "-O", model.ShellWord(op.Params["org"])), " ")
+	return strings.Join(append(words, "-E", model.ShellWord(op.Params["env"]), "-O", model.ShellWord(op.Params["org"])),
+		" ")
 }
 
 // writeAdoption formats the proposal in a plan.

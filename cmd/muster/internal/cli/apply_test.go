@@ -67,7 +67,8 @@ func TestApplyRefusesAMaskWithoutASource(t *testing.T) {
 	e.edit("environments/Dev/definition.json", `"word"`, `"renamed"`)
 	e.refuses(" --prune", exitConflict, "environments/Dev settings/renamed")
 	e.expect("diff "+e.folder, exitDone, "secret environments/Dev settings/renamed")
-	e.expect("setting create copy -f "+sh.file("shown.json", sh.ok("setting show word -E Dev -o json")), exitUsage, "has a mask")
+	e.expect("setting create copy -f "+sh.file("shown.json", sh.ok("setting show word -E Dev -o json")),
+		exitUsage, "has a mask")
 }
 
 func TestApplyChangesASecretWhoseSchemaTheFolderLacks(t *testing.T) {
@@ -90,7 +91,8 @@ func TestPruneKeepsSecretsAndHostsWithMachines(t *testing.T) {
 	sh.ok("setting set plain 1 -E Dev")
 	e.remove("environments/Dev/hosts/web1")
 	_, errs, code := sh.run("apply --prune -f " + e.folder)
-	if code != exitDone || !strings.Contains(errs, "settings/word of environment Dev is not pruned") || !strings.Contains(errs, "host Dev/web1 has a machine") {
+	if code != exitDone || !strings.Contains(errs, "settings/word of environment Dev is not pruned") ||
+		!strings.Contains(errs, "host Dev/web1 has a machine") {
 		t.Errorf("exit %d, %s", code, errs)
 	}
 	if got := sh.ok("setting list -E Dev -o name") + sh.ok("host list -E Dev -o name"); got != "word\nweb1\n" {
@@ -122,7 +124,8 @@ func TestDryRunOfApplyConsidersEarlierSteps(t *testing.T) {
 	e.edit("applications/web/definition.json", "file://motd", "file://wrong")
 	e.refuses(" --prune", exitFailed, `names the file "wrong"`)
 	e.edit("applications/web/definition.json", "file://wrong", "file://new")
-	if got := e.ok("apply --prune --dry-run -f " + e.folder); !strings.Contains(got, "application old depends on an earlier step") {
+	if got := e.ok("apply --prune --dry-run -f " + e.folder); !strings.Contains(got,
+		"application old depends on an earlier step") {
 		t.Error(got)
 	}
 	if got := e.ok("apply --prune -f " + e.folder); !strings.Contains(got, "application old deleted") {
@@ -144,7 +147,8 @@ func TestApplicationsOfAHostInAFolderCount(t *testing.T) {
 func TestApplyNamesWhatHasNoEffect(t *testing.T) {
 	t.Parallel()
 	e := newShell(t).seed().export()
-	e.refuses(" --only applications/web --only applications/aa", exitUsage, "--only applications/aa: nothing is described there")
+	e.refuses(" --only applications/web --only applications/aa", exitUsage,
+		"--only applications/aa: nothing is described there")
 	e.file("folder/applications/web/definition.yaml", "")
 	e.expect("apply -f "+e.folder, exitDone, "applications/web/definition.yaml is ignored")
 	e.edit("applications/web/definition.json", `"mode"`, `"permissions"`)
@@ -167,20 +171,24 @@ func TestRepeatedWaitFailsWhileHostsLackTheirDescription(t *testing.T) {
 	sh.ok("rollout cancel")
 	site.Settle()
 	e.expect("apply --wait --timeout 1m -f "+e.folder, exitTasksFailed, "Dev/h00 is failed")
-	e.expect("file upload motd --application web --wait --timeout 1m "+filepath.Join(e.folder, "applications/web/files/motd"), exitTasksFailed, "Dev/h00 is failed")
-	e.expect("setting update greeting --wait --timeout 1m -f "+sh.file("same.yaml", "value: hello"), exitTasksFailed, "Dev/h00 is failed")
+	e.expect("file upload motd --application web --wait --timeout 1m "+
+		filepath.Join(e.folder, "applications/web/files/motd"), exitTasksFailed, "Dev/h00 is failed")
+	e.expect("setting update greeting --wait --timeout 1m -f "+sh.file("same.yaml", "value: hello"),
+		exitTasksFailed, "Dev/h00 is failed")
 	e.expect("setting set greeting hello --wait --timeout 1m", exitTasksFailed, "Dev/h00 is failed")
 }
 
 // ids returns the ids of the organization and the environment of seed.
 func (sh *shell) ids() (org, env string) {
-	return strings.TrimSpace(sh.ok("organization show acme -o jsonpath={.uuid}")), strings.TrimSpace(sh.ok("environment show Dev -o jsonpath={.uuid}"))
+	return strings.TrimSpace(sh.ok("organization show acme -o jsonpath={.uuid}")),
+		strings.TrimSpace(sh.ok("environment show Dev -o jsonpath={.uuid}"))
 }
 
 func TestApplyChangesVersionsSchemasAndFalseValues(t *testing.T) {
 	t.Parallel()
 	sh := newShell(t).seed()
-	e := sh.export("setting set word planted -E Dev", "application update web -f "+sh.file("p.yaml", `packages: [{name: a, version: "1.1"}, {name: b}]`))
+	e := sh.export("setting set word planted -E Dev",
+		"application update web -f "+sh.file("p.yaml", `packages: [{name: a, version: "1.1"}, {name: b}]`))
 	e.edit("environments/Dev/definition.json", `"key"`, `"schema": {"secret": true}, "key"`)
 	for _, change := range [][2]string{{`"1.1"`, `"1.2"`}, {`"name": "b"`, `"name": "b", "hold": false`}} {
 		e.edit("applications/web/definition.json", change[0], change[1])
@@ -188,7 +196,8 @@ func TestApplyChangesVersionsSchemasAndFalseValues(t *testing.T) {
 			t.Errorf("%s: %s", change[1], got)
 		}
 	}
-	if got := sh.ok("setting list -E Dev") + sh.ok("diff "+e.folder); strings.Contains(got, "planted") || strings.Contains(got, "~") {
+	if got := sh.ok("setting list -E Dev") + sh.ok("diff "+e.folder); strings.Contains(got, "planted") ||
+		strings.Contains(got, "~") {
 		t.Error(got)
 	}
 }

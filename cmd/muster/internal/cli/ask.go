@@ -30,8 +30,8 @@ func askSecret(ctx context.Context, in io.Reader, prompt io.Writer, what string)
 	return strings.TrimSuffix(line, "\r"), err
 }
 
-// askText asks for a line without echo on a terminal, or else reads at most most bytes of in. It returns when ctx ends, although the
-// read continues until the process exits.
+// askText asks for a line without echo on a terminal, or else reads at most most bytes of in. It returns when ctx ends,
+// although the read continues until the process exits.
 func askText(ctx context.Context, in io.Reader, prompt io.Writer, what string, most int64) (string, error) {
 	type answer struct {
 		b   []byte

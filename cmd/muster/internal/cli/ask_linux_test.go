@@ -31,7 +31,8 @@ func TestCancelPassword(t *testing.T) {
 	if err != nil {
 		t.Fatalf("a terminal to test with: %v", err)
 	}
-	// It is not closed: the read that goes on sets what was the terminal's mode at its end, by the number of the descriptor.
+	// It is not closed: the read that goes on sets what was the terminal's mode at its end, by the number of the
+	// descriptor.
 	pipe, open, err := os.Pipe()
 	if err != nil {
 		t.Fatal(err)

@@ -12,17 +12,20 @@ func TestAuditCommand(t *testing.T) {
 	sh := newShell(t).seed()
 	sh.ok("environment create Audited")
 	sh.env["MUSTER_ENVIRONMENT"] = "Dev" // an environment that no flag names does not narrow the log
-	if out := sh.ok("log audit"); !strings.Contains(out, "MESSAGE") || !strings.Contains(out, "created environments/Audited") || !strings.Contains(out, "admin") {
+	if out := sh.ok("log audit"); !strings.Contains(out, "MESSAGE") ||
+		!strings.Contains(out, "created environments/Audited") || !strings.Contains(out, "admin") {
 		t.Errorf("the table is\n%s", out)
 	}
 	var some []spec.AuditLog
-	if err := json.Unmarshal([]byte(sh.ok("log audit -o json --kind environment --text audited --limit 5 --since 1h")), &some); err != nil || len(some) != 1 || len(some[0].Changes) != 1 {
+	if err := json.Unmarshal([]byte(sh.ok("log audit -o json --kind environment --text audited --limit 5 --since 1h")),
+		&some); err != nil || len(some) != 1 || len(some[0].Changes) != 1 {
 		t.Errorf("%+v, %v", some, err)
 	}
 	out := sh.ok("log audit export --kind environment")
 	lines := strings.Split(strings.TrimSpace(out), "\n")
 	var last spec.AuditLog
-	if err := json.Unmarshal([]byte(lines[len(lines)-1]), &last); err != nil || last.Message != "created environments/Audited" {
+	if err := json.Unmarshal([]byte(lines[len(lines)-1]), &last); err != nil ||
+		last.Message != "created environments/Audited" {
 		t.Errorf("the export ends with %s, %v", lines[len(lines)-1], err)
 	}
 	if rest := sh.ok("log audit export --kind environment --cursor " + last.Cursor); rest != "" {
@@ -33,7 +36,10 @@ func TestAuditCommand(t *testing.T) {
 		t.Errorf("the table is\n%s", out)
 	}
 	for line, code := range map[string]int{
-		"log audit --limit 0": exitUsage, "log audit --since soon": exitFailed, "log audit extra": exitUsage, "notification webhook deliveries h --limit 2000": exitUsage,
+		"log audit --limit 0":                            exitUsage,
+		"log audit --since soon":                         exitFailed,
+		"log audit extra":                                exitUsage,
+		"notification webhook deliveries h --limit 2000": exitUsage,
 	} {
 		if _, errs, got := sh.run(line); got != code {
 			t.Errorf("muster %s: %d, %s", line, got, errs)

@@ -19,19 +19,32 @@ import (
 
 func bucketFlags(f *pflag.FlagSet) {
 	f.String("backup-url", "", "the bucket, as on the nodes: https://HOST/BUCKET[/PREFIX] ($MUSTER_BACKUP_URL)")
-	f.String("backup-credentials-file", "", "file with aws_access_key_id and aws_secret_access_key ($MUSTER_BACKUP_CREDENTIALS_FILE)")
+	f.String("backup-credentials-file", "",
+		"file with aws_access_key_id and aws_secret_access_key ($MUSTER_BACKUP_CREDENTIALS_FILE)")
 	f.String("backup-region", "", "region of the bucket, if its server does not report it ($MUSTER_BACKUP_REGION)")
 }
 
 func listBackupsCommand() command {
-	return command{use: "list", short: "List the backups in S3, the oldest first", access: offline, without: []string{"server"}, flags: bucketFlags, run: listBackups,
+	return command{
+		use:     "list",
+		short:   "List the backups in S3, the oldest first",
+		access:  offline,
+		without: []string{"server"},
+		flags:   bucketFlags,
+		run:     listBackups,
 		long: `List the backups in S3, the oldest first. It needs no running cluster. KEY is the id of the cluster key that a backup is
 encrypted with.`,
-		example: "  muster cluster snapshot list --backup-url https://s3.example.org/backups --backup-credentials-file s3-keys"}
+		example: "  muster cluster snapshot list --backup-url https://s3.example.org/backups --backup-credentials-file s3-keys",
+	}
 }
 
 func fetchBackupCommand() command {
-	return command{use: "fetch FILE [NAME]", short: "Download the newest backup from S3, or the one named, and check it", access: offline, without: []string{"server"}, run: fetchBackup,
+	return command{
+		use:     "fetch FILE [NAME]",
+		short:   "Download the newest backup from S3, or the one named, and check it",
+		access:  offline,
+		without: []string{"server"},
+		run:     fetchBackup,
 		flags: func(f *pflag.FlagSet) {
 			bucketFlags(f)
 			keyFileFlags(f, ", of the cluster that the backup is of")
@@ -41,8 +54,10 @@ give the same key file to muster cluster snapshot restore.
 
 Without NAME it takes the newest backup of the cluster that the key file is of. If that needs a newer key, it fails rather
 than take an older backup.`,
-		example: "  export MUSTER_BACKUP_URL=https://s3.example.org/backups/muster\n  export MUSTER_BACKUP_CREDENTIALS_FILE=s3-credentials\n" +
-			"  muster cluster snapshot fetch muster.backup --key-file muster.keys"}
+		example: "  export MUSTER_BACKUP_URL=https://s3.example.org/backups/muster\n" +
+			"  export MUSTER_BACKUP_CREDENTIALS_FILE=s3-credentials\n" +
+			"  muster cluster snapshot fetch muster.backup --key-file muster.keys",
+	}
 }
 
 // openBucket opens the bucket that flags or variables name.
@@ -126,7 +141,8 @@ func fetchBackup(s *session) error {
 	return s.printSummary(sum, false)
 }
 
-// summarizeBackup is summarize, but refuses a snapshot that is not encrypted: anybody with access to the bucket could have written it.
+// summarizeBackup is summarize, but refuses a snapshot that is not encrypted: anybody with access to the bucket could
+// have written it.
 func summarizeBackup(f *os.File, keys *seal.Keyring) (*summary, error) {
 	head := make([]byte, len(seal.BackupHead))
 	if _, err := f.ReadAt(head, 0); err != nil || string(head) != seal.BackupHead {
@@ -135,8 +151,8 @@ func summarizeBackup(f *os.File, keys *seal.Keyring) (*summary, error) {
 	return summarize(f.Name(), keys)
 }
 
-// chooseBackup returns the backup with the name, if one is given, else the newest of the cluster that has the keys. A new, empty cluster
-// may have written newer ones.
+// chooseBackup returns the backup with the name, if one is given, else the newest of the cluster that has the keys. A
+// new, empty cluster may have written newer ones.
 func chooseBackup(all []backup.Object, name []string, keys *seal.Keyring) (backup.Object, error) {
 	var chosen backup.Object
 	var opens string // the newest that keys open
@@ -159,11 +175,15 @@ func chooseBackup(all []backup.Object, name []string, keys *seal.Keyring) (backu
 	case len(all) == 0:
 		return chosen, model.Errorf(model.NotFound, "there is no backup: check the bucket and the prefix in --backup-url")
 	case opens == "":
-		return chosen, fmt.Errorf("the key file opens none of the %d backups: give the newest export of the cluster that wrote them", len(all))
+		return chosen, fmt.Errorf(
+			"the key file opens none of the %d backups: give the newest export of the cluster that wrote them", len(all))
 	case !keys.Has(chosen.Key):
-		return chosen, fmt.Errorf("%s needs the cluster key %s, which the key file lacks: give a newer export, or name the newest backup that this one opens, %s", chosen.Name, chosen.Key, opens)
-	case len(name) == 0 && time.Until(chosen.Time) > time.Minute: // it would hide all that were written after the clock was corrected
-		return chosen, fmt.Errorf("%s is dated in the future, so it may not be the newest: correct this machine's clock, or name a backup from muster cluster snapshot list", chosen.Name)
+		return chosen, fmt.Errorf("%s needs the cluster key %s, which the key file lacks: give a newer export, "+
+			"or name the newest backup that this one opens, %s", chosen.Name, chosen.Key, opens)
+	case len(name) == 0 && time.Until(chosen.Time) > time.Minute:
+		// It would hide all that were written after the clock was corrected.
+		return chosen, fmt.Errorf("%s is dated in the future, so it may not be the newest: correct this machine's clock, "+
+			"or name a backup from muster cluster snapshot list", chosen.Name)
 	}
 	return chosen, nil
 }

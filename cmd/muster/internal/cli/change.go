@@ -17,32 +17,59 @@ import (
 func changeCommands() []command {
 	cols := columns("NUMBER", "orderNum", "DESCRIPTION", "description")
 	return []command{
-		{use: "list", short: "List pending changes: when, by whom, and what caused them", route: "host.changes.list", run: listChanges,
+		{
+			use:     "list",
+			short:   "List pending changes: when, by whom, and what caused them",
+			route:   "host.changes.list",
+			run:     listChanges,
 			example: "  muster change list --host web1\n  muster change list --host web1 --since yesterday      # why did it change?",
 			flags: func(f *pflag.FlagSet) {
 				f.Bool("all", false, "show the processed ones too")
 				f.String("since", "", "all since this time, as for muster log audit: yesterday, 2026-01-31, 24h, 7d")
-			}},
+			},
+		},
 		{use: "show NUMBER", short: "Show a change with its tasks", route: "host.changes.show", send: showChange},
-		{use: "clear", short: "Delete processed changes", route: "host.changes.clear",
+		{
+			use:   "clear",
+			short: "Delete processed changes",
+			route: "host.changes.clear",
 			flags: func(f *pflag.FlagSet) { f.Bool("pending", false, "delete pending changes, too") },
 			request: func(s *session, op *client.Op) error {
 				if s.on("pending") {
 					op.Query.Set("processed_only", "False")
 				}
 				return nil
-			}},
-		{use: "cancel NUMBER", short: "Cancel a change before its next task", route: "host.changes.cancel", columns: append(cols, columns("DONE", "done")...),
+			},
+		},
+		{
+			use:     "cancel NUMBER",
+			short:   "Cancel a change before its next task",
+			route:   "host.changes.cancel",
+			columns: append(cols, columns("DONE", "done")...),
 			long: "End a change before its next task. The agent finishes the current task, and nothing is undone.\n" +
-				"A disconnected agent cancels it when it reconnects. change show lists the finished tasks, and change retry does the rest."},
-		{use: "retry NUMBER", short: "Repeat the failed tasks, as a new change", route: "host.changes.retry", columns: cols, waits: waitsForHost,
+				"A disconnected agent cancels it when it reconnects. change show lists the finished tasks, " +
+				"and change retry does the rest.",
+		},
+		{
+			use:     "retry NUMBER",
+			short:   "Repeat the failed tasks, as a new change",
+			route:   "host.changes.retry",
+			columns: cols,
+			waits:   waitsForHost,
 			flags: func(f *pflag.FlagSet) {
 				f.Bool("skip-interrupted", false, "skip the interrupted task, as if it was done")
-			}},
-		{use: "wait", short: "Wait until no change of the host is pending", route: "host.changes.list", waits: waitsItself, run: waitForChanges,
+			},
+		},
+		{
+			use:   "wait",
+			short: "Wait until no change of the host is pending",
+			route: "host.changes.list",
+			waits: waitsItself,
+			run:   waitForChanges,
 			flags: func(f *pflag.FlagSet) {
 				f.Int("after", 0, "wait for changes after this number, also if they are processed already")
-			}},
+			},
+		},
 	}
 }
 
@@ -85,7 +112,8 @@ func listChanges(s *session) error {
 	if err != nil {
 		return err
 	}
-	cols := columns("NUMBER", "orderNum", "TIME", "created", "USER", "actor", "STATE", "state", "DESCRIPTION", "description", "CAUSE", "cause")
+	cols := columns("NUMBER", "orderNum", "TIME", "created", "USER", "actor", "STATE", "state",
+		"DESCRIPTION", "description", "CAUSE", "cause")
 	if !all { // finished changes do not wait
 		cols = append(cols, columns("WAITS", "waiting")...)
 	}
@@ -97,7 +125,8 @@ func showChange(s *session, op client.Op) error {
 	if err := s.cl.Call(s.ctx, op, &whole); err != nil {
 		return err
 	}
-	err := s.printOne(whole, columns("NUMBER", "orderNum", "TIME", "created", "USER", "actor", "CAUSE", "cause", "DESCRIPTION", "description"))
+	err := s.printOne(whole,
+		columns("NUMBER", "orderNum", "TIME", "created", "USER", "actor", "CAUSE", "cause", "DESCRIPTION", "description"))
 	if err != nil || !s.tabular() {
 		return err
 	}
@@ -117,10 +146,12 @@ func showChange(s *session, op client.Op) error {
 			}
 		}
 	}
-	return s.printList(doc.Tasks, columns("TASK", "orderNum", "STATUS", "status", "DESCRIPTION", "description", "REASON", "error"))
+	return s.printList(doc.Tasks,
+		columns("TASK", "orderNum", "STATUS", "status", "DESCRIPTION", "description", "REASON", "error"))
 }
 
-// waitForChanges waits for the changes after a number, or else from the first pending one, so that earlier failures do not count.
+// waitForChanges waits for the changes after a number, or else from the first pending one, so that earlier failures do
+// not count.
 func waitForChanges(s *session) error {
 	op := client.Op{Name: "host.changes.list"}
 	err := s.fill(&op, nil)

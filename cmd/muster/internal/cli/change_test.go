@@ -6,7 +6,8 @@ import (
 	"time"
 )
 
-// One command shows who changed a host and why, and the audit log of the host has what was done elsewhere and changed it.
+// One command shows who changed a host and why, and the audit log of the host has what was done elsewhere and changed
+// it.
 func TestChangesOfAHostShowUserAndCause(t *testing.T) {
 	t.Parallel()
 	sh := newShell(t).seed()
@@ -21,8 +22,14 @@ func TestChangesOfAHostShowUserAndCause(t *testing.T) {
 	stop()
 	list := sh.ok("change list --host web1 --since yesterday")
 	audit := sh.ok("log audit --host web1 --since yesterday")
-	for _, want := range []string{"created environments/Dev/hosts/web1/applications/web", "updated settings: greeting", "updated environments/Dev/settings: greeting", "applications/web/files/motd/content"} {
-		if got := strings.Map(letters, list); !strings.Contains(got, strings.Map(letters, want)) || !strings.Contains(got, "admin") {
+	for _, want := range []string{
+		"created environments/Dev/hosts/web1/applications/web",
+		"updated settings: greeting",
+		"updated environments/Dev/settings: greeting",
+		"applications/web/files/motd/content",
+	} {
+		if got := strings.Map(letters, list); !strings.Contains(got, strings.Map(letters, want)) ||
+			!strings.Contains(got, "admin") {
 			t.Errorf("the changes lack %q:\n%s", want, list)
 		}
 		if !strings.Contains(audit, want) {
@@ -35,7 +42,8 @@ func TestChangesOfAHostShowUserAndCause(t *testing.T) {
 	if got := sh.ok("change list --host web1 --since 0s"); strings.Contains(got, "admin") {
 		t.Errorf("since now:\n%s", got)
 	}
-	if _, errs, code := sh.run("change list --host web1 --since soon"); code != exitUsage || !strings.Contains(errs, "yesterday") {
+	if _, errs, code := sh.run("change list --host web1 --since soon"); code != exitUsage ||
+		!strings.Contains(errs, "yesterday") {
 		t.Errorf("--since soon: %d, %s", code, errs)
 	}
 
@@ -50,7 +58,8 @@ func TestChangesOfAHostShowUserAndCause(t *testing.T) {
 	sh.env["MUSTER_PASSWORD_FILE"] = pw
 	list = sh.ok("change list --host web1 --all")
 	audit = sh.ok("log audit --host web1")
-	if strings.Contains(list+audit, "greeting") || !strings.Contains(strings.Map(letters, list), "createdenvironments/Dev/hosts/web1/applications/web") {
+	if strings.Contains(list+audit, "greeting") ||
+		!strings.Contains(strings.Map(letters, list), "createdenvironments/Dev/hosts/web1/applications/web") {
 		t.Errorf("a user of the host sees:\n%s%s", list, audit)
 	}
 }
@@ -58,7 +67,13 @@ func TestChangesOfAHostShowUserAndCause(t *testing.T) {
 func TestTimesCanBeNamed(t *testing.T) {
 	now := time.Date(2026, 3, 2, 15, 4, 5, 0, time.FixedZone("", 3600))
 	for text, want := range map[string]string{
-		"yesterday": "2026-03-01T00:00:00+01:00", "today": "2026-03-02T00:00:00+01:00", "2d": "48h", "24h": "24h", "2026-01-31": "2026-01-31", "xd": "xd", "-1d": "-1d",
+		"yesterday":  "2026-03-01T00:00:00+01:00",
+		"today":      "2026-03-02T00:00:00+01:00",
+		"2d":         "48h",
+		"24h":        "24h",
+		"2026-01-31": "2026-01-31",
+		"xd":         "xd",
+		"-1d":        "-1d",
 	} {
 		if got := timeNamed(text, now); got != want {
 			t.Errorf("%s is %s, want %s", text, got, want)

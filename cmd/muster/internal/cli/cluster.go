@@ -31,8 +31,13 @@ func clusterCommand() command {
 		op.Query = url.Values{"force": {s.text("force")}}
 		return nil
 	}
-	token := command{use: "token", short: "Print a token that lets a node join; or list and revoke join tokens", route: "cluster.token", send: printToken,
-		example: "  muster cluster token create --uses 2 --expires 30m > token\n  muster cluster token list\n  muster cluster token revoke 0123456789abcdef",
+	token := command{
+		use:   "token",
+		short: "Print a token that lets a node join; or list and revoke join tokens",
+		route: "cluster.token",
+		send:  printToken,
+		example: "  muster cluster token create --uses 2 --expires 30m > token\n  muster cluster token list\n" +
+			"  muster cluster token revoke 0123456789abcdef",
 		flags: func(f *pflag.FlagSet) {
 			f.String("expires", "1h", "how long it is valid")
 			f.Int("uses", 1, "how many nodes may join with it; 0 is any number until it expires")
@@ -41,30 +46,56 @@ func clusterCommand() command {
 			uses, err := s.cmd.Flags().GetInt("uses")
 			op.Body = spec.JoinTokenRequest{Expires: s.text("expires"), Uses: &uses}
 			return err
-		}}
+		},
+	}
 	create := token
 	create.use = "create"
 	create.short = "Print a token that lets a node join"
 	create.example = ""
 	token.sub = []command{create,
-		{use: "list", short: "List the join tokens; used and expired ones for a day", route: "cluster.tokens.list", list: true,
-			columns: columns("ID", "id", "USES", "uses", "USED", "used", "CREATED", "created", "EXPIRES", "expires", "REVOKED", "revoked")},
-		{use: "revoke ID", short: "Revoke a join token; nodes that have joined with it remain", route: "cluster.tokens.delete", send: reports("revoked %s")}}
-	return command{use: "cluster", short: "The cluster of orchestrator nodes", flags: serverFlag,
+		{
+			use:   "list",
+			short: "List the join tokens; used and expired ones for a day",
+			route: "cluster.tokens.list",
+			list:  true,
+			columns: columns("ID", "id", "USES", "uses", "USED", "used", "CREATED", "created",
+				"EXPIRES", "expires", "REVOKED", "revoked"),
+		},
+		{
+			use:   "revoke ID",
+			short: "Revoke a join token; nodes that have joined with it remain",
+			route: "cluster.tokens.delete",
+			send:  reports("revoked %s"),
+		}}
+	return command{
+		use:   "cluster",
+		short: "The cluster of orchestrator nodes",
+		flags: serverFlag,
 		long: `The cluster of orchestrator nodes.
 
 Each command calls one node: that in --api, or the first in --server that responds. List all nodes in
 --server (or $MUSTER_SERVERS, separated by commas), so that commands work while a node is down.`,
 		example: "  muster cluster status --server n1:8000,n2:8000,n3:8000\n  muster cluster token create --uses 2 > token\n" +
-			"  muster cluster join 10.0.0.1:8001 --token-file token --api http://10.0.0.2:8000/api\n  muster cluster transfer-leadership n2",
+			"  muster cluster join 10.0.0.1:8001 --token-file token --api http://10.0.0.2:8000/api\n" +
+			"  muster cluster transfer-leadership n2",
 		sub: []command{
-			{use: "status", short: "Show members, leader and health", access: offline, run: clusterStatus,
+			{
+				use:    "status",
+				short:  "Show members, leader and health",
+				access: offline,
+				run:    clusterStatus,
 				long: `Show members, leader and health, as reported by the first node that knows a leader.
 
 The exit status is 0 if all expected voters are healthy, the clocks agree, all brokers work and
-all disks have room, 3 if not, 1 without a leader, and 69 if no node responds.`},
+all disks have room, 3 if not, 1 without a leader, and 69 if no node responds.`,
+			},
 			healthCommand(), token,
-			{use: "join ADDRESS", short: "Make the node, which must be empty, a member of the cluster at ADDRESS", route: "cluster.join", extra: 1, send: reports("joined the cluster at %s"),
+			{
+				use:   "join ADDRESS",
+				short: "Make the node, which must be empty, a member of the cluster at ADDRESS",
+				route: "cluster.join",
+				extra: 1,
+				send:  reports("joined the cluster at %s"),
 				flags: func(f *pflag.FlagSet) { f.String("token-file", "", "file holding the join token") },
 				request: func(s *session, op *client.Op) error {
 					if s.text("token-file") == "" {
@@ -73,24 +104,61 @@ all disks have room, 3 if not, 1 without a leader, and 69 if no node responds.`}
 					token, err := readSecret(s.text("token-file"))
 					op.Body = spec.JoinRequest{Address: s.args[0], Token: token}
 					return err
-				}},
-			{use: "remove NAME", short: "Remove another member from the cluster, even a failed one; it can join again with an empty data directory", route: "cluster.remove", send: reports("removed %s"), flags: forceFlag, request: force},
-			{use: "leave", short: "Make the node leave its cluster", route: "cluster.leave", send: reports("left the cluster"), flags: forceFlag, request: force},
-			{use: "transfer-leadership [NAME]", short: "Make another voter the leader: NAME, or any", route: "cluster.transfer", extra: 1, send: reports("transferred the leadership"),
+				},
+			},
+			{
+				use:     "remove NAME",
+				short:   "Remove another member from the cluster, even a failed one; it can join again with an empty data directory",
+				route:   "cluster.remove",
+				send:    reports("removed %s"),
+				flags:   forceFlag,
+				request: force,
+			},
+			{
+				use:     "leave",
+				short:   "Make the node leave its cluster",
+				route:   "cluster.leave",
+				send:    reports("left the cluster"),
+				flags:   forceFlag,
+				request: force,
+			},
+			{
+				use:   "transfer-leadership [NAME]",
+				short: "Make another voter the leader: NAME, or any",
+				route: "cluster.transfer",
+				extra: 1,
+				send:  reports("transferred the leadership"),
 				request: func(s *session, op *client.Op) error {
 					op.Body = spec.LeaderRequest{To: strings.Join(s.args, "")}
 					return nil
-				}},
-			{use: "reset-time", short: "Set the cluster's time back to the clocks of the nodes", route: "cluster.time.reset", send: reports("set the cluster's time back"),
+				},
+			},
+			{
+				use:   "reset-time",
+				short: "Set the cluster's time back to the clocks of the nodes",
+				route: "cluster.time.reset",
+				send:  reports("set the cluster's time back"),
 				long: `Set the cluster's time back to the clocks of the nodes.
 
 The cluster's time never goes back by itself, so it stays ahead after a leader whose clock was ahead; muster cluster status
 says so. Correct the clocks first. No data is lost, but a new epoch begins as after a restore: open rollouts are paused.
-Windows, waivers and tokens that were created while the time was ahead keep their late end.`},
-			{use: "rotate-gossip-key", short: "Encrypt the gossip between nodes with a new key; the leader also does this every 30 days", route: "cluster.rotate", send: reports("replaced the gossip key")},
-			{use: "rotate-login-keys", short: "Sign logins with a new key; ends all sessions of all users", route: "loginkeys.rotate", send: reports("replaced the login keys: all users must log in again")},
+Windows, waivers and tokens that were created while the time was ahead keep their late end.`,
+			},
+			{
+				use:   "rotate-gossip-key",
+				short: "Encrypt the gossip between nodes with a new key; the leader also does this every 30 days",
+				route: "cluster.rotate",
+				send:  reports("replaced the gossip key"),
+			},
+			{
+				use:   "rotate-login-keys",
+				short: "Sign logins with a new key; ends all sessions of all users",
+				route: "loginkeys.rotate",
+				send:  reports("replaced the login keys: all users must log in again"),
+			},
 			clusterRecover(), clusterKeyCommand(), snapshotCommand(), debugCommand(), logLevelCommand(),
-		}}
+		},
+	}
 }
 
 // reports returns a function that calls a route, and prints what was done: a line with the argument, or a document.
@@ -162,8 +230,11 @@ func clusterStatus(s *session) error {
 // health returns an error unless all voters are healthy and all brokers work.
 func health(st spec.ClusterStatus) error {
 	if st.Leader == "" {
-		if slices.ContainsFunc(st.Members, func(m spec.ClusterMember) bool { return m.Voter && !m.Healthy && m.State == "unreachable" }) {
-			return errors.New("the cluster has no leader: start the members that do not respond; if all have new addresses, start each with --join and the address of another")
+		if slices.ContainsFunc(st.Members, func(m spec.ClusterMember) bool {
+			return m.Voter && !m.Healthy && m.State == "unreachable"
+		}) {
+			return errors.New("the cluster has no leader: start the members that do not respond; if all have new addresses, " +
+				"start each with --join and the address of another")
 		}
 		return errors.New("the cluster has no leader")
 	}
@@ -187,8 +258,9 @@ func (s *session) printStatus(doc json.RawMessage, st spec.ClusterStatus) error 
 		return s.printDocument(doc)
 	}
 	if s.tabular() {
-		err := s.printOne(doc, columns("NODE", "node", "LEADER", "leader", "HEALTHY", "healthy", "TERM", "term", "EPOCH", "epoch",
-			"SCHEMA", "schema", "VOTERS", "voters", "MAY LOSE", "failureTolerance", "BUS", "bus", "KEY", "key.id"))
+		err := s.printOne(doc,
+			columns("NODE", "node", "LEADER", "leader", "HEALTHY", "healthy", "TERM", "term", "EPOCH", "epoch",
+				"SCHEMA", "schema", "VOTERS", "voters", "MAY LOSE", "failureTolerance", "BUS", "bus", "KEY", "key.id"))
 		if err != nil {
 			return err
 		}
@@ -202,7 +274,8 @@ func (s *session) printStatus(doc json.RawMessage, st spec.ClusterStatus) error 
 			s.note("%d agents have not confirmed the new CA yet; they get it when they connect", st.CA.Agents)
 		}
 		if st.Unheard > 0 {
-			s.note("%d agents have not reported yet what they did before the restore; their hosts get no changes until then", st.Unheard)
+			s.note("%d agents have not reported yet what they did before the restore; their hosts get no changes until then",
+				st.Unheard)
 		}
 		_, _ = fmt.Fprintln(s.w)
 	}
@@ -214,10 +287,13 @@ func (s *session) printStatus(doc json.RawMessage, st spec.ClusterStatus) error 
 		}
 		members = append(members, member)
 	}
-	cols := columns("NAME", "name", "STATE", "state", "VOTER", "voter", "HEALTHY", "healthy", "ADDRESS", "address", "LAG", "lag", "DISK FREE", "disk")
+	cols := columns("NAME", "name", "STATE", "state", "VOTER", "voter", "HEALTHY", "healthy", "ADDRESS",
+		"address", "LAG", "lag", "DISK FREE", "disk")
 	if s.form == formWide {
-		cols = append(cols, columns("APPLIED", "applied", "CONTACT MS", "lastContactMs", "SNAPSHOT", "snapshot", "LOG", "logStore",
-			"API CERTIFICATE", "apiCertificateExpires", "NODE CERTIFICATE", "certificateExpires", "BUS", "bus", "VERSION", "version")...)
+		cols = append(cols,
+			columns("APPLIED", "applied", "CONTACT MS", "lastContactMs", "SNAPSHOT", "snapshot", "LOG", "logStore",
+				"API CERTIFICATE", "apiCertificateExpires", "NODE CERTIFICATE", "certificateExpires",
+				"BUS", "bus", "VERSION", "version")...)
 	}
 	return s.printList(members, append(cols, columns("PROBLEM", "problem")...))
 }
@@ -230,7 +306,8 @@ func readable(m spec.ClusterMember) (json.RawMessage, error) {
 		Disk     string `json:"disk,omitempty"`
 	}{ClusterMember: m, Snapshot: "-"}
 	if m.SnapshotIndex > 0 {
-		text.Snapshot = fmt.Sprintf("%d (%s ago)", m.SnapshotIndex, (time.Duration(m.SnapshotAge) * time.Millisecond).Round(time.Second))
+		text.Snapshot = fmt.Sprintf("%d (%s ago)",
+			m.SnapshotIndex, (time.Duration(m.SnapshotAge) * time.Millisecond).Round(time.Second))
 	}
 	if m.DiskTotal > 0 {
 		text.Disk = fmt.Sprintf("%.1f GiB (%d %%)", float64(m.DiskFree)/(1<<30), m.DiskFree*100/m.DiskTotal)

@@ -20,15 +20,29 @@ of their own in the application. All others, and plugins, are entries of its lis
 Entries are applied in this order. Strings in attributes are templates, unless the entry has "verbatim: true".`
 
 func collectionCommand() command {
-	return command{use: "collection", short: "Kinds of resources, and their attributes", long: collectionHelp,
+	return command{
+		use:     "collection",
+		short:   "Kinds of resources, and their attributes",
+		long:    collectionHelp,
 		example: "  muster application collection list\n  muster application collection show links",
 		sub: []command{
-			{use: "list", short: "List the built-in collections", route: "collections.list", list: true,
-				columns: columns("NAME", "name", "LIST", "list", "DESCRIPTION", "description")},
-			{use: "show NAME", short: "Show the attributes of a collection, with an example", route: "collections.show", send: showCollection,
+			{
+				use:     "list",
+				short:   "List the built-in collections",
+				route:   "collections.list",
+				list:    true,
+				columns: columns("NAME", "name", "LIST", "list", "DESCRIPTION", "description"),
+			},
+			{
+				use:     "show NAME",
+				short:   "Show the attributes of a collection, with an example",
+				route:   "collections.show",
+				send:    showCollection,
 				example: "  muster application collection show links\n  muster application collection show firewall --schema",
-				flags:   func(f *pflag.FlagSet) { f.Bool("schema", false, "print only the JSON schema") }},
-		}}
+				flags:   func(f *pflag.FlagSet) { f.Bool("schema", false, "print only the JSON schema") },
+			},
+		},
+	}
 }
 
 func showCollection(s *session, op client.Op) error {

@@ -19,8 +19,8 @@ import (
 	"github.com/muster-hq/muster/fsm/model"
 )
 
-// command describes a client command. Most commands call one route of the API. Arguments and flags fill in the path; flags with
-// the name of a query parameter are sent; and the response is printed.
+// command describes a client command. Most commands call one route of the API. Arguments and flags fill in the path;
+// flags with the name of a query parameter are sent; and the response is printed.
 type command struct {
 	use, short, long, example string // use has the arguments in capitals, optional ones in brackets
 
@@ -68,8 +68,8 @@ const (
 	waitsItself             // run does it
 )
 
-// build creates the command and its subcommands. A flag for a path parameter belongs to the outermost command that uses it, and
-// those for organization and environment to the top.
+// build creates the command and its subcommands. A flag for a path parameter belongs to the outermost command that uses
+// it, and those for organization and environment to the top.
 func (c command) build(env func(string) string, top bool) *cobra.Command {
 	cmd := &cobra.Command{Use: c.use, Short: c.short, Long: c.long, Example: c.example}
 	if c.alias != "" {
@@ -105,7 +105,8 @@ func (c command) build(env func(string) string, top bool) *cobra.Command {
 				pathFlag(cmd.PersistentFlags(), param)
 			}
 			if !ofScope(param) {
-				_ = cmd.PersistentFlags().SetAnnotation(typeOfParam(param).Command.Noun, flagNeeded, []string{}) // the flag is there
+				// The flag is there.
+				_ = cmd.PersistentFlags().SetAnnotation(typeOfParam(param).Command.Noun, flagNeeded, []string{})
 			}
 		}
 	}
@@ -242,7 +243,8 @@ func (c command) execute(s *session) (err error) {
 	if s.cl != nil && s.cl.UsedPlan() {
 		s.text("plan") // only now it counts as read
 	}
-	checked := c.waits == waitsForHost && len(s.waves()) > 0 // a check or a soak follows the host's change, and only the rollout has its result
+	// A check or a soak follows the host's change, and only the rollout has its result.
+	checked := c.waits == waitsForHost && len(s.waves()) > 0
 	all := (selects || checked || c.waits == waitsForAll || c.waits == waitsForRollout) && s.on("wait")
 	if all && (err == nil || errors.Is(err, errDifferences)) {
 		failed := s.waitForRollout()
@@ -341,7 +343,8 @@ func (c command) operation(s *session) (op client.Op, err error) {
 	return op, err
 }
 
-// fill sets the path and query parameters of an operation. The last path parameters are args, the others come from flags.
+// fill sets the path and query parameters of an operation. The last path parameters are args, the others come from
+// flags.
 func (s *session) fill(op *client.Op, args []string) error {
 	route := routeNamed(op.Name, op.Level)
 	if route.Name == "" {
@@ -378,7 +381,8 @@ func (s *session) fill(op *client.Op, args []string) error {
 	return nil
 }
 
-// named sets a path parameter from a flag. An organization or environment may also come from a variable or from the login.
+// named sets a path parameter from a flag. An organization or environment may also come from a variable or from the
+// login.
 func (s *session) named(param string, params map[string]string) error {
 	noun := typeOfParam(param).Command.Noun
 	name := s.text(noun)
@@ -401,8 +405,8 @@ func (s *session) named(param string, params map[string]string) error {
 // routes is the route table, created once.
 var routes = sync.OnceValue(spec.Routes)
 
-// routeNamed returns the route of an operation at a level. Some levels have other names for it, like host.groups.list and
-// hostgroups.settings.list.
+// routeNamed returns the route of an operation at a level. Some levels have other names for it, like host.groups.list
+// and hostgroups.settings.list.
 func routeNamed(name, level string) spec.Route {
 	var otherNames []string
 	if level != "" {
@@ -411,7 +415,8 @@ func routeNamed(name, level string) spec.Route {
 	}
 	all := routes()
 	for i := range all { // a route is large, so it is not copied
-		if r := &all[i]; (r.Name == name && (level == "" || r.Level == level || (r.Level == "" && level == "organization"))) || (r.Level == "" && slices.Contains(otherNames, r.Name)) {
+		if r := &all[i]; (r.Name == name && (level == "" || r.Level == level ||
+			(r.Level == "" && level == "organization"))) || (r.Level == "" && slices.Contains(otherNames, r.Name)) {
 			return *r
 		}
 	}

@@ -30,7 +30,8 @@ func (c command) complete(env func(string) string) cobra.CompletionFunc {
 		if len(args) >= len(words) {
 			return nil, cobra.ShellCompDirectiveNoFileComp
 		}
-		if c.access == offline || slices.Contains([]string{"PATH", "DIR"}, words[len(args)]) || (c.route == "" && words[len(args)] == "FILE") {
+		if c.access == offline || slices.Contains([]string{"PATH", "DIR"}, words[len(args)]) ||
+			(c.route == "" && words[len(args)] == "FILE") {
 			return nil, cobra.ShellCompDirectiveDefault
 		}
 		return completeFrom(cmd, args, env, typed, func(s *session) []string {
@@ -47,7 +48,13 @@ func (c command) complete(env func(string) string) cobra.CompletionFunc {
 }
 
 // completeFrom returns the names that begin with the typed text. Errors are ignored.
-func completeFrom(cmd *cobra.Command, args []string, env func(string) string, typed string, names func(s *session) []string) ([]string, cobra.ShellCompDirective) {
+func completeFrom(
+	cmd *cobra.Command,
+	args []string,
+	env func(string) string,
+	typed string,
+	names func(s *session) []string,
+) ([]string, cobra.ShellCompDirective) {
 	s := newSession(cmd, args, env)
 	s.http = &http.Client{Timeout: completionTimeout}
 	ctx, cancel := context.WithTimeout(context.Background(), completionTimeout)
@@ -62,7 +69,9 @@ func completeFrom(cmd *cobra.Command, args []string, env func(string) string, ty
 
 // beginning returns the names that begin with the typed text, except those that shells cannot complete.
 func beginning(names []string, typed string) ([]string, cobra.ShellCompDirective) {
-	names = slices.DeleteFunc(names, func(n string) bool { return n == "" || !strings.HasPrefix(n, typed) || oneLine(n) != n })
+	names = slices.DeleteFunc(names, func(n string) bool {
+		return n == "" || !strings.HasPrefix(n, typed) || oneLine(n) != n
+	})
 	slices.Sort(names)
 	return slices.Compact(names), cobra.ShellCompDirectiveNoFileComp
 }
@@ -85,8 +94,8 @@ func (s *session) names(op client.Op, field string) (names []string) {
 	return names
 }
 
-// namesBefore returns the possible names for the next argument: those in the collection in op's path, or in a field of its
-// owner's document.
+// namesBefore returns the possible names for the next argument: those in the collection in op's path, or in a field of
+// its owner's document.
 func (s *session) namesBefore(op client.Op, arguments int) []string {
 	path := placeholdersOf(routeNamed(op.Name, op.Level).Pattern)
 	pattern, _, found := strings.Cut(routeNamed(op.Name, op.Level).Pattern, "{"+path[len(path)-arguments+len(s.args)])
@@ -108,7 +117,8 @@ func (s *session) namesBefore(op client.Op, arguments int) []string {
 	return s.parts(pattern)
 }
 
-// parts returns the names of the parts of an application on a host, such as services, or the files of the host's platform or distribution.
+// parts returns the names of the parts of an application on a host, such as services, or the files of the host's
+// platform or distribution.
 func (s *session) parts(pattern string) (names []string) {
 	segments := strings.Split(strings.TrimSuffix(pattern, "/"), "/")
 	part := strings.TrimSuffix(segments[len(segments)-1], "s") + "s"
@@ -158,20 +168,23 @@ func completeFlags(cmd *cobra.Command, env func(string) string) {
 		}
 		t := typeWhere(func(t model.Type) bool { return t.Name == f.Annotations[namesType][0] })
 		// An error means that the flag has a completion already, which is kept.
-		_ = cmd.RegisterFlagCompletionFunc(f.Name, func(cmd *cobra.Command, args []string, typed string) ([]string, cobra.ShellCompDirective) {
+		_ = cmd.RegisterFlagCompletionFunc(f.Name, func(
+			cmd *cobra.Command, args []string, typed string,
+		) ([]string, cobra.ShellCompDirective) {
 			return completeFrom(cmd, args, env, typed, func(s *session) []string { return s.namesOf(t) })
 		})
 	})
 	if cmd.LocalFlags().Lookup("output") == nil {
 		return
 	}
-	_ = cmd.RegisterFlagCompletionFunc("output", func(_ *cobra.Command, _ []string, typed string) ([]string, cobra.ShellCompDirective) {
-		forms, directive := beginning([]string{formTable, formWide, formCSV, "json", "yaml", "name", formPath}, typed)
-		if len(forms) == 1 && forms[0] == formPath {
-			directive |= cobra.ShellCompDirectiveNoSpace // the expression follows
-		}
-		return forms, directive
-	})
+	_ = cmd.RegisterFlagCompletionFunc("output",
+		func(_ *cobra.Command, _ []string, typed string) ([]string, cobra.ShellCompDirective) {
+			forms, directive := beginning([]string{formTable, formWide, formCSV, "json", "yaml", "name", formPath}, typed)
+			if len(forms) == 1 && forms[0] == formPath {
+				directive |= cobra.ShellCompDirectiveNoSpace // the expression follows
+			}
+			return forms, directive
+		})
 }
 
 // completeContext completes the names of the stored logins.

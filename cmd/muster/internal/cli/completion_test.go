@@ -87,7 +87,11 @@ func TestCompletionIsSafe(t *testing.T) {
 	}))
 	t.Cleanup(s.Close)
 	t.Cleanup(func() { close(held) })
-	sh.env = map[string]string{"MUSTER_API": s.URL + "/api", "MUSTER_USER": "x", "MUSTER_PASSWORD_FILE": sh.file("pw", "x")}
+	sh.env = map[string]string{
+		"MUSTER_API":           s.URL + "/api",
+		"MUSTER_USER":          "x",
+		"MUSTER_PASSWORD_FILE": sh.file("pw", "x"),
+	}
 	if got := sh.completions("organization", "show", ""); !slices.Equal(got, []string{"7", "good"}) {
 		t.Errorf("names: %q", got)
 	}

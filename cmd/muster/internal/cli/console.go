@@ -16,31 +16,71 @@ import (
 // consoleCommands returns the commands that show what a machine prints.
 func consoleCommands() []command {
 	return []command{
-		{use: "console HOST", short: "Print the output of the serial console of a host's machine", route: "host.machine.console.show", send: printConsole,
-			long: "The leader records the console while a machine is created, started or stopped and while you read it, and keeps the\n" +
+		{
+			use:   "console HOST",
+			short: "Print the output of the serial console of a host's machine",
+			route: "host.machine.console.show",
+			send:  printConsole,
+			long: "The leader records the console while a machine is created, started or stopped and while you read it, " +
+				"and keeps the\n" +
 				"last 256 KiB. Known secrets are masked. After a failed installation you also get the end of the installer's log.",
 			example: "  muster machine provision web1 && muster machine console web1 --follow",
-			flags:   func(f *pflag.FlagSet) { f.BoolP("follow", "f", false, "keep printing new output") }},
-		{use: "screen HOST PATH", short: "Write a screenshot of a host's machine to a path, as PNG (- writes standard output)",
-			route: "host.machine.screen.show", extra: 1, raw: true, send: download, example: "  muster machine screen web1 web1.png -O acme -E Dev"},
+			flags:   func(f *pflag.FlagSet) { f.BoolP("follow", "f", false, "keep printing new output") },
+		},
+		{
+			use:     "screen HOST PATH",
+			short:   "Write a screenshot of a host's machine to a path, as PNG (- writes standard output)",
+			route:   "host.machine.screen.show",
+			extra:   1,
+			raw:     true,
+			send:    download,
+			example: "  muster machine screen web1 web1.png -O acme -E Dev",
+		},
 	}
 }
 
 // observeCommands returns the commands that show what the agent of a machine observes.
 func observeCommands() []command {
 	return []command{
-		{use: "fetch HOST PATH", short: "Print a file of the machine, which its agent reads", route: "host.instance.files.show", extra: 1, raw: true,
-			request: func(s *session, op *client.Op) error { op.Query.Set("path", s.args[1]); return nil },
-			long: "Print a file of the machine of a host. The path is absolute. It needs the group users or admin, since files may have\n" +
+		{
+			use:   "fetch HOST PATH",
+			short: "Print a file of the machine, which its agent reads",
+			route: "host.instance.files.show",
+			extra: 1,
+			raw:   true,
+			request: func(s *session, op *client.Op) error {
+				op.Query.Set("path", s.args[1])
+				return nil
+			},
+			long: "Print a file of the machine of a host. The path is absolute. It needs the group users or admin, " +
+				"since files may have\n" +
 				"secrets, and is recorded in the audit log. The limit is 8 MiB.",
-			example: "  muster machine fetch web1 /etc/nginx/nginx.conf"},
-		{use: "sensor HOST COLLECTION SENSOR", short: "Print the current state that its agent observes", route: "host.instance.status.show", send: sensor,
-			long: "Print the value of a sensor. The collection hosts has those of the machine: cpu, hostname, ip, load, macaddress,\n" +
+			example: "  muster machine fetch web1 /etc/nginx/nginx.conf",
+		},
+		{
+			use:   "sensor HOST COLLECTION SENSOR",
+			short: "Print the current state that its agent observes",
+			route: "host.instance.status.show",
+			send:  sensor,
+			long: "Print the value of a sensor. The collection hosts has those of the machine: cpu, hostname, ip, load, " +
+				"macaddress,\n" +
 				"memavailable, memtotal, platform, uptime; other collections have the state of their resources.",
-			example: "  muster machine sensor web1 hosts uptime\n  muster machine sensor web1 services nginx\n  muster machine sensor web1 links current"},
-		{use: "alerts HOST", short: "List the alerts of the machine's monitoring", route: "host.instance.alerts.list", list: true,
-			columns: columns("TIME", "timestamp", "LEVEL", "level", "COLLECTION", "collection", "PROPERTY", "property", "OUTPUT", "output")},
-		{use: "clear-alerts HOST", short: "Delete the alerts of the machine's monitoring", route: "host.instance.alerts.clear"},
+			example: "  muster machine sensor web1 hosts uptime\n  muster machine sensor web1 services nginx\n" +
+				"  muster machine sensor web1 links current",
+		},
+		{
+			use:   "alerts HOST",
+			short: "List the alerts of the machine's monitoring",
+			route: "host.instance.alerts.list",
+			list:  true,
+			columns: columns("TIME", "timestamp", "LEVEL", "level", "COLLECTION", "collection",
+				"PROPERTY", "property", "OUTPUT", "output"),
+		},
+		{
+			use:   "clear-alerts HOST",
+			short: "Delete the alerts of the machine's monitoring",
+			route: "host.instance.alerts.clear",
+		},
 	}
 }
 

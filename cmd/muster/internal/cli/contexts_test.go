@@ -18,7 +18,8 @@ func TestLoginAndLogout(t *testing.T) {
 	if _, errs, code := sh.run("user list"); code != exitUsage || !strings.Contains(errs, "muster login") {
 		t.Errorf("not logged in: %d %s", code, errs)
 	}
-	if _, _, code := sh.run("login --api " + api + " --user admin --password-file " + sh.file("bad", "wrong password")); code != exitNotAllowed {
+	if _, _, code := sh.run("login --api " + api + " --user admin --password-file " +
+		sh.file("bad", "wrong password")); code != exitNotAllowed {
 		t.Errorf("a wrong password: %d", code)
 	}
 	sh.ok("login --api " + api + " --user admin --password-file " + filepath.Join(sh.dir, "pw"))
@@ -88,7 +89,8 @@ func TestContextDefaults(t *testing.T) {
 	refused("context set nowhere -O acme", "there is no context")
 	sh.ok("context set -O acme -E Prod")
 	hosts("", "acme1")
-	if out := sh.ok("context show"); !strings.Contains(out, "acme") || !strings.Contains(out, "Prod") || strings.Contains(out, "token") {
+	if out := sh.ok("context show"); !strings.Contains(out, "acme") ||
+		!strings.Contains(out, "Prod") || strings.Contains(out, "token") {
 		t.Errorf("shown: %s", out)
 	}
 	// Flags and variables win, and the environment is not that of another organization.
@@ -134,7 +136,8 @@ func TestInvitationCommands(t *testing.T) {
 func TestGroupAddNotesInvitation(t *testing.T) {
 	sh := newShell(t)
 	sh.ok("organization create acme")
-	if _, notes, code := sh.run("group add users newt"); code != 0 || !strings.Contains(notes, "newt is invited, and has to accept with: muster account accept acme") {
+	if _, notes, code := sh.run("group add users newt"); code != 0 ||
+		!strings.Contains(notes, "newt is invited, and has to accept with: muster account accept acme") {
 		t.Errorf("%d %s", code, notes)
 	}
 	sh.ok("user create anna --new-password-file " + filepath.Join(sh.dir, "pw"))
@@ -150,7 +153,8 @@ func TestGroupAddNotesInvitation(t *testing.T) {
 
 // The token of a registration is read from the first line of standard input.
 func TestConfirmRegistration(t *testing.T) {
-	if got, err := askSecret(t.Context(), strings.NewReader("secret token\r\nmore\n"), io.Discard, "Token"); err != nil || got != "secret token" {
+	if got, err := askSecret(t.Context(), strings.NewReader("secret token\r\nmore\n"), io.Discard, "Token"); err != nil ||
+		got != "secret token" {
 		t.Errorf("%q, %v", got, err)
 	}
 	for _, c := range []struct {
@@ -199,7 +203,8 @@ func TestContextsAreWrittenThroughLink(t *testing.T) {
 	dir := t.TempDir()
 	kept := filepath.Join(dir, "kept.yaml")
 	path := filepath.Join(dir, "muster", "contexts.yaml")
-	if err := errors.Join(os.Mkdir(filepath.Dir(path), 0o700), os.WriteFile(kept, nil, 0o600), os.Symlink("../kept.yaml", path)); err != nil {
+	if err := errors.Join(os.Mkdir(filepath.Dir(path), 0o700), os.WriteFile(kept, nil, 0o600),
+		os.Symlink("../kept.yaml", path)); err != nil {
 		t.Fatal(err)
 	}
 	c := contexts{Current: "a", Contexts: map[string]login{"a": {Server: "https://x"}}}
@@ -222,7 +227,12 @@ func TestOtherNamesOfStandardOutputAreRecognized(t *testing.T) {
 	}
 	defer out.Close() //nolint:errcheck // nothing more is written
 	s := &session{printer: printer{w: out}}
-	for path, want := range map[string]bool{"-": true, out.Name(): true, fmt.Sprintf("/dev/fd/%d", out.Fd()): true, out.Name() + "2": false} {
+	for path, want := range map[string]bool{
+		"-":                                 true,
+		out.Name():                          true,
+		fmt.Sprintf("/dev/fd/%d", out.Fd()): true,
+		out.Name() + "2":                    false,
+	} {
 		if got := s.isOutput(path); got != want {
 			t.Errorf("%s: %t", path, got)
 		}
@@ -231,5 +241,8 @@ func TestOtherNamesOfStandardOutputAreRecognized(t *testing.T) {
 
 // write replaces the stored logins.
 func (c contexts) write(env func(string) string) error {
-	return updateContexts(env, func(all *contexts) error { *all = c; return nil })
+	return updateContexts(env, func(all *contexts) error {
+		*all = c
+		return nil
+	})
 }

@@ -19,10 +19,13 @@ func uncovered() map[string]string {
 	const stages = "muster rollout pipeline create, update and edit write the whole pipeline"
 	const ofRollout = "a run is a rollout: muster rollout pause, resume and cancel"
 	return map[string]string{
-		"pipelines.stages.list": stages, "pipelines.stages.create": stages, "pipelines.stages.show": stages, "pipelines.stages.update": stages,
+		"pipelines.stages.list": stages, "pipelines.stages.create": stages,
+		"pipelines.stages.show": stages, "pipelines.stages.update": stages,
 		"pipelines.stages.delete": stages, "pipelines.stages.steps.list": stages, "pipelines.stages.steps.create": stages,
-		"pipelines.stages.steps.show": stages, "pipelines.stages.steps.update": stages, "pipelines.stages.steps.delete": stages,
-		"orchestrations.contexts.pause": ofRollout, "orchestrations.contexts.resume": ofRollout, "orchestrations.contexts.cancel": ofRollout,
+		"pipelines.stages.steps.show": stages, "pipelines.stages.steps.update": stages,
+		"pipelines.stages.steps.delete": stages,
+		"orchestrations.contexts.pause": ofRollout, "orchestrations.contexts.resume": ofRollout,
+		"orchestrations.contexts.cancel": ofRollout,
 
 		"organizations.rename": update, "environments.rename": update, "hosts.rename": update, "platforms.rename": update,
 		"distributions.rename": update, "applications.rename": update,
@@ -64,9 +67,18 @@ func uncovered() map[string]string {
 // settingsAt returns the flags that name a level of settings, groups or files.
 func settingsAt(level string) string {
 	return map[string]string{
-		"": "", "organization": "", "environment": " -E e", "host": " -E e --host h", "context": " -E e --host h --application a",
-		"platformcontext": " -E e --host h --platform p", "distributioncontext": " -E e --host h --distribution d",
-		"platform": " --platform p", "distribution": " --distribution d", "application": " --application a", "hostgroup": " --hostgroup g", "role": " --role r",
+		"":                    "",
+		"organization":        "",
+		"environment":         " -E e",
+		"host":                " -E e --host h",
+		"context":             " -E e --host h --application a",
+		"platformcontext":     " -E e --host h --platform p",
+		"distributioncontext": " -E e --host h --distribution d",
+		"platform":            " --platform p",
+		"distribution":        " --distribution d",
+		"application":         " --application a",
+		"hostgroup":           " --hostgroup g",
+		"role":                " --role r",
 	}[level]
 }
 
@@ -93,7 +105,12 @@ func commandLines(file string) map[string]string {
 	nounLines(lines, "organizations", "organization", all)
 	nounLines(lines, "environments", "environment", all+" clone")
 	nounLines(lines, "hosts", "host -E e", all)
-	for rows, noun := range map[string]string{"applications": "application", "platforms": "platform", "distributions": "distribution", "orchestrations": "rollout orchestration"} {
+	for rows, noun := range map[string]string{
+		"applications":   "application",
+		"platforms":      "platform",
+		"distributions":  "distribution",
+		"orchestrations": "rollout orchestration",
+	} {
 		nounLines(lines, rows, noun, all+" clone")
 	}
 	nounLines(lines, "applicationkeys", "key", all+" reset")
@@ -142,7 +159,10 @@ func commandLines(file string) map[string]string {
 			lines[level+kind+".list"] = "muster log " + kind + flags
 		}
 	}
-	for _, level := range []string{"organization", "environment", "host", "context", "platformcontext", "distributioncontext", "platform", "distribution", "role"} {
+	for _, level := range []string{
+		"organization", "environment", "host", "context", "platformcontext",
+		"distributioncontext", "platform", "distribution", "role",
+	} {
 		settingLines(lines, "settings.", "@"+level, settingsAt(level))
 		lines["settings.explain.list@"+level] = "muster setting effective" + settingsAt(level)
 		lines["settings.explain.show@"+level] = "muster setting explain x" + settingsAt(level)
@@ -191,24 +211,32 @@ func settingLines(lines map[string]string, rows, level, flags string) {
 func hostLines(lines map[string]string, file string) {
 	for row, line := range map[string]string{
 		"hosts.clone": "clone h", "host.applications.list": "application list h", "host.applications.create": "install h a",
-		"host.applications.show": "application show h a", "host.applications.update": "application configure h a -f " + file, "host.applications.delete": "uninstall h a",
+		"host.applications.show": "application show h a", "host.applications.update": "application configure h a -f " + file,
+		"host.applications.delete":     "uninstall h a",
 		"host.applications.files.show": "render h a f", "host.applications.files.link.show": "link h a f",
 		"host.applications.handler.run": "run-handler h a x", "host.applications.files.update": "reapply h a f",
-		"host.applications.services.restart": "service restart h a s", "host.applications.services.update": "service update h a s",
-		"host.applications.services.enable": "service enable h a s", "host.applications.services.disable": "service disable h a s",
-		"host.applications.packages.install": "package install h a p", "host.applications.packages.update": "package update h a p",
-		"host.timeline.show": "timeline h", "hosts.pause": "pause h", "hosts.resume": "resume h",
+		"host.applications.services.restart": "service restart h a s",
+		"host.applications.services.update":  "service update h a s",
+		"host.applications.services.enable":  "service enable h a s",
+		"host.applications.services.disable": "service disable h a s",
+		"host.applications.packages.install": "package install h a p",
+		"host.applications.packages.update":  "package update h a p",
+		"host.timeline.show":                 "timeline h", "hosts.pause": "pause h", "hosts.resume": "resume h",
 		"host.compliance.rebuild": "reapply h", "hosts.patch": "patch h", "hosts.reboot": "reboot h",
 	} {
 		lines[row] = "muster host " + line + " -E e"
 	}
 	for row, line := range map[string]string{
 		"host.instance.set": "provision h", "host.instance.delete": "destroy h", "host.instance.show": "show h",
-		"host.instance.properties.set": "provision h --property ip.eth0=1", "host.instance.create_image": "image h i", "host.instance.vnc.show": "vnc h",
+		"host.instance.properties.set": "provision h --property ip.eth0=1",
+		"host.instance.create_image":   "image h i", "host.instance.vnc.show": "vnc h",
 		"host.machine.console.show": "console h", "host.machine.screen.show": "screen h -",
-		"host.machine.reenroll": "reenroll h", "host.machine.reboot": "reboot h", "host.machine.upgrade_agent": "upgrade-agent h",
-		"host.machine.token": "token h", "host.machine.separate": "separate h", "host.instance.alerts.list": "alerts h", "host.instance.alerts.clear": "clear-alerts h",
-		"host.instance.files.show": "fetch h /f", "host.instance.status.show": "sensor h hosts uptime",
+		"host.machine.reenroll": "reenroll h", "host.machine.reboot": "reboot h",
+		"host.machine.upgrade_agent": "upgrade-agent h",
+		"host.machine.token":         "token h", "host.machine.separate": "separate h",
+		"host.instance.alerts.list":  "alerts h",
+		"host.instance.alerts.clear": "clear-alerts h",
+		"host.instance.files.show":   "fetch h /f", "host.instance.status.show": "sensor h hosts uptime",
 	} {
 		lines[row] = "muster machine " + line + " -E e"
 	}
@@ -222,10 +250,22 @@ func hostLines(lines map[string]string, file string) {
 		lines["host."+what+".files.show"] = "muster host " + what + " render h f -E e"
 		lines["host."+what+".files.link.show"] = "muster host " + what + " link h f -E e"
 	}
-	for v, args := range map[string]string{"list": "list", "show": "show 1", "delete": "delete 1", "clear": "clear", "retry": "retry 1", "cancel": "cancel 1"} {
+	for v, args := range map[string]string{
+		"list":   "list",
+		"show":   "show 1",
+		"delete": "delete 1",
+		"clear":  "clear",
+		"retry":  "retry 1",
+		"cancel": "cancel 1",
+	} {
 		lines["host.changes."+v] = "muster change " + args + " --host h -E e"
 	}
-	for v, args := range map[string]string{"list": "list h", "show": "show h applications/a/users/f", "delete": "delete h applications/a/users/f", "clear": "delete h --all"} {
+	for v, args := range map[string]string{
+		"list":   "list h",
+		"show":   "show h applications/a/users/f",
+		"delete": "delete h applications/a/users/f",
+		"clear":  "delete h --all",
+	} {
 		lines["host.compliance."+v] = "muster drift " + args + " -E e"
 	}
 	lines["host.compliance.list"] += " -o json" // tables make more requests
@@ -238,41 +278,64 @@ func hostLines(lines map[string]string, file string) {
 
 func siteLines(lines map[string]string, file string) {
 	for row, line := range map[string]string{
-		"access.set": "organization reset-access x", "tree.settings.list": "setting tree", "quota.show": "organization quota mine",
+		"access.set": "organization reset-access x", "tree.settings.list": "setting tree",
+		"quota.show":      "organization quota mine",
 		"metrics.show":    "organization metrics x",
-		"suspensions.set": "organization suspend x --reason r", "suspensions.delete": "organization resume x", "usage.list": "organization usage",
+		"suspensions.set": "organization suspend x --reason r", "suspensions.delete": "organization resume x",
+		"usage.list":              "organization usage",
 		"platforms.machines.list": "platform machines x", "host.machine.adopt": "machine adopt h x -E e",
-		"platforms.dhcp.show": "platform show x --dhcp", "platforms.images.show": "platform images x", "platforms.driver.image_parameters.show": "platform image-parameters x",
-		"distributions.lock": "distribution lock x", "distributions.unlock": "distribution unlock x",
+		"platforms.dhcp.show": "platform show x --dhcp", "platforms.images.show": "platform images x",
+		"platforms.driver.image_parameters.show": "platform image-parameters x",
+		"distributions.lock":                     "distribution lock x", "distributions.unlock": "distribution unlock x",
 		"applications.lock": "application lock x", "applications.unlock": "application unlock x", "jobs.run": "job run x",
-		"users.create": "user create x --new-password-file " + file, "users.password": "user password x --new-password-file " + file,
-		"users.totp.delete": "user reset-codes x", "users.sessions.list": "user sessions x", "users.sessions.delete": "user logout x",
-		"users.identities.list": "user identities x", "users.identities.create": "user link x --issuer i --subject s", "users.identities.delete": "user unlink x i",
-		"discovery.show": "environment discovery e", "discovery.update": "environment discovery e on", "discovery.machines.list": "host list --pending",
-		"discovery.accept": "host accept x -E e", "discovery.reject": "host reject x -E e",
-		"enrolltokens.create": "enroll-token create -E e", "events.list": "log events", "organizations.events.list": "log events",
-		"account.signin_code": "web", "account.show": "account show", "account.sessions.list": "account sessions", "account.sessions.delete": "account revoke x",
+		"users.create":      "user create x --new-password-file " + file,
+		"users.password":    "user password x --new-password-file " + file,
+		"users.totp.delete": "user reset-codes x", "users.sessions.list": "user sessions x",
+		"users.sessions.delete": "user logout x",
+		"users.identities.list": "user identities x", "users.identities.create": "user link x --issuer i --subject s",
+		"users.identities.delete": "user unlink x i",
+		"discovery.show":          "environment discovery e", "discovery.update": "environment discovery e on",
+		"discovery.machines.list": "host list --pending",
+		"discovery.accept":        "host accept x -E e", "discovery.reject": "host reject x -E e",
+		"enrolltokens.create": "enroll-token create -E e", "events.list": "log events",
+		"organizations.events.list": "log events",
+		"account.signin_code":       "web", "account.show": "account show", "account.sessions.list": "account sessions",
+		"account.sessions.delete": "account revoke x",
 		"account.sessions.create": "login --user u --password-file " + file, "account.totp.begin": "account codes begin",
 		"account.totp.confirm": "account codes confirm", "account.totp.delete": "account codes off",
 		"account.register": "account register x --email m --new-password-file " + file, "account.confirm": "account confirm",
-		"account.invitations.list": "account invitations", "account.invitations.accept": "account accept x", "account.invitations.decline": "account decline x",
-		"account.identities.list": "account identities", "account.identities.delete": "account unlink x",
+		"account.invitations.list": "account invitations", "account.invitations.accept": "account accept x",
+		"account.invitations.decline": "account decline x",
+		"account.identities.list":     "account identities", "account.identities.delete": "account unlink x",
 		"collections.list": "application collection list", "collections.show": "application collection show links",
-		"loginkeys.rotate": "cluster rotate-login-keys", "cluster.show": "cluster status", "cluster.token": "cluster token create",
-		"cluster.tokens.list": "cluster token list", "cluster.tokens.delete": "cluster token revoke x", "cluster.transfer": "cluster transfer-leadership x",
-		"cluster.time.reset": "cluster reset-time", "cluster.rotate": "cluster rotate-gossip-key", "cluster.leave": "cluster leave", "cluster.remove": "cluster remove x", "cluster.snapshot.save": "cluster snapshot save " + file + ".snap",
-		"cluster.loglevel.list": "cluster log-level", "cluster.loglevel.set": "cluster log-level debug", "cluster.debug.bundle": "cluster debug bundle " + file + ".tar.gz",
-		"requests.list": "rollout requests", "requests.show": "rollout requests x", "requests.approve": "rollout approve x", "requests.reject": "rollout reject x",
+		"loginkeys.rotate": "cluster rotate-login-keys", "cluster.show": "cluster status",
+		"cluster.token":       "cluster token create",
+		"cluster.tokens.list": "cluster token list", "cluster.tokens.delete": "cluster token revoke x",
+		"cluster.transfer":   "cluster transfer-leadership x",
+		"cluster.time.reset": "cluster reset-time", "cluster.rotate": "cluster rotate-gossip-key",
+		"cluster.leave": "cluster leave", "cluster.remove": "cluster remove x",
+		"cluster.snapshot.save": "cluster snapshot save " + file + ".snap",
+		"cluster.loglevel.list": "cluster log-level", "cluster.loglevel.set": "cluster log-level debug",
+		"cluster.debug.bundle": "cluster debug bundle " + file + ".tar.gz",
+		"requests.list":        "rollout requests", "requests.show": "rollout requests x",
+		"requests.approve": "rollout approve x", "requests.reject": "rollout reject x",
 		"requests.withdraw": "rollout withdraw x", "host.ssh.request": "host session request e/h",
-		"rollouts.list": "rollout list", "rollouts.show": "rollout show x", "rollouts.hosts.list": "rollout hosts x", "rollouts.pause": "rollout pause x",
-		"rollouts.output.show": "rollout output x", "rollouts.resume": "rollout resume x", "rollouts.cancel": "rollout cancel x", "rollouts.retry": "rollout retry x", "rollouts.revert": "rollout revert x",
+		"rollouts.list": "rollout list", "rollouts.show": "rollout show x", "rollouts.hosts.list": "rollout hosts x",
+		"rollouts.pause":       "rollout pause x",
+		"rollouts.output.show": "rollout output x", "rollouts.resume": "rollout resume x",
+		"rollouts.cancel": "rollout cancel x", "rollouts.retry": "rollout retry x", "rollouts.revert": "rollout revert x",
 		"host.drift.adopt": "drift adopt e/h x --accept p", "host.drift.waive": "drift waive e/h x --for 1h --reason r",
-		"host.drift.revoke": "drift revoke e/h x", "host.drift.ask": "drift ask e/h x", "waivers.list": "drift waivers", "questions.list": "drift questions",
+		"host.drift.revoke": "drift revoke e/h x", "host.drift.ask": "drift ask e/h x",
+		"waivers.list": "drift waivers", "questions.list": "drift questions",
 		"host.drift.reapply": "drift reapply h -E e",
-		"audit.export":       "log audit export", "rollouts.pending.list": "rollout pending", "webhooks.deliveries.list": "notification webhook deliveries x", "webhooks.run": "notification webhook run x", "notifications.run": "notification test x", "notifications.deliveries.list": "notification deliveries x",
+		"audit.export":       "log audit export", "rollouts.pending.list": "rollout pending",
+		"webhooks.deliveries.list": "notification webhook deliveries x", "webhooks.run": "notification webhook run x",
+		"notifications.run": "notification test x", "notifications.deliveries.list": "notification deliveries x",
 		"organizations.sealing-key.show": "setting seal x",
-		"organizations.key.show":         "organization key show o", "organizations.key.rotate": "organization key rotate o", "cluster.key.rotate": "cluster key rotate",
-		"organizations.export": "organization export o -f " + file + ".org", "site.audit.list": "log audit", "site.audit.export": "log audit export",
+		"organizations.key.show":         "organization key show o", "organizations.key.rotate": "organization key rotate o",
+		"cluster.key.rotate":   "cluster key rotate",
+		"organizations.export": "organization export o -f " + file + ".org", "site.audit.list": "log audit",
+		"site.audit.export": "log audit export",
 	} {
 		lines[row] = "muster " + line
 	}
@@ -281,7 +344,12 @@ func siteLines(lines map[string]string, file string) {
 func runLines(lines map[string]string) {
 	nounLines(lines, "pipelines", "rollout pipeline", "list show create update delete clone")
 	for _, noun := range []string{"orchestration", "pipeline"} {
-		for row, line := range map[string]string{"run": "run x", "contexts.list": "runs x", "contexts.show": "runs x y", "contexts.restart": "continue x y"} {
+		for row, line := range map[string]string{
+			"run":              "run x",
+			"contexts.list":    "runs x",
+			"contexts.show":    "runs x y",
+			"contexts.restart": "continue x y",
+		} {
 			lines[noun+"s."+row] = "muster rollout " + noun + " " + line
 		}
 	}
@@ -296,9 +364,14 @@ func inventoryLines(lines map[string]string) {
 	nounLines(lines, "inventory.runs", "inventory runs", "list show cancel")
 	nounLines(lines, "inventory.designs", "inventory view", "list delete")
 	for row, line := range map[string]string{
-		"inventory.runs.create": "inventory run x -n all", "inventory.documents.list": "inventory document list", "inventory.packages.list": "inventory package list", "inventory.designs.views.show": "inventory view query d/v",
-		"host.inventory.documents.show": "inventory document show e/h x", "host.inventory.documents.delete": "inventory document delete e/h x",
-		"host.inventory.documents.versions.list": "inventory document versions e/h x", "host.inventory.documents.diff.show": "inventory document diff e/h x",
+		"inventory.runs.create":                  "inventory run x -n all",
+		"inventory.documents.list":               "inventory document list",
+		"inventory.packages.list":                "inventory package list",
+		"inventory.designs.views.show":           "inventory view query d/v",
+		"host.inventory.documents.show":          "inventory document show e/h x",
+		"host.inventory.documents.delete":        "inventory document delete e/h x",
+		"host.inventory.documents.versions.list": "inventory document versions e/h x",
+		"host.inventory.documents.diff.show":     "inventory document diff e/h x",
 	} {
 		lines[row] = "muster " + line
 	}
@@ -335,8 +408,13 @@ func TestEveryOperationHasACommand(t *testing.T) {
 	server := httptest.NewServer(r)
 	t.Cleanup(server.Close)
 	sh := &shell{t: t, dir: t.TempDir()}
-	sh.env = map[string]string{"MUSTER_API": server.URL + "/api", "MUSTER_USER": "u", "MUSTER_PASSWORD_FILE": sh.file("pw", "x"), "XDG_CONFIG_HOME": sh.dir,
-		"MUSTER_ORGANIZATION": "o"}
+	sh.env = map[string]string{
+		"MUSTER_API":           server.URL + "/api",
+		"MUSTER_USER":          "u",
+		"MUSTER_PASSWORD_FILE": sh.file("pw", "x"),
+		"XDG_CONFIG_HOME":      sh.dir,
+		"MUSTER_ORGANIZATION":  "o",
+	}
 	file := sh.file("file", "{}\n")
 	lines := commandLines(file)
 	without := uncovered()
@@ -353,7 +431,8 @@ func TestEveryOperationHasACommand(t *testing.T) {
 		case reason != "":
 			continue
 		case line == "":
-			t.Errorf("%s %s (%s) has no command: add one to commandLines, or the reason to uncovered", route.Method, route.Pattern, route.Name)
+			t.Errorf("%s %s (%s) has no command: add one to commandLines, or the reason to uncovered",
+				route.Method, route.Pattern, route.Name)
 			continue
 		}
 		r.asked = map[string]bool{}
@@ -376,14 +455,20 @@ func TestEveryWriteSaysWhatItDid(t *testing.T) {
 	server := httptest.NewServer(&recorder{match: spec.NewMatcher(spec.Routes()), asked: map[string]bool{}})
 	t.Cleanup(server.Close)
 	sh := &shell{t: t, dir: t.TempDir()}
-	sh.env = map[string]string{"MUSTER_API": server.URL + "/api", "MUSTER_USER": "u", "MUSTER_PASSWORD_FILE": sh.file("pw", "x"), "XDG_CONFIG_HOME": sh.dir,
-		"MUSTER_ORGANIZATION": "o"}
+	sh.env = map[string]string{
+		"MUSTER_API":           server.URL + "/api",
+		"MUSTER_USER":          "u",
+		"MUSTER_PASSWORD_FILE": sh.file("pw", "x"),
+		"XDG_CONFIG_HOME":      sh.dir,
+		"MUSTER_ORGANIZATION":  "o",
+	}
 	lines := commandLines(sh.file("file", "{}\n"))
 	without := uncovered()
 	tried := map[string]bool{}
 	for _, route := range spec.Routes() {
 		line := strings.TrimPrefix(cmp.Or(lines[route.Name+"@"+route.Level], lines[route.Name]), "muster ")
-		if !route.Built() || route.Method == spec.GET || without[route.Name] != "" || route.Name == "host.preview" || route.Name == "organizations.export" ||
+		if !route.Built() || route.Method == spec.GET || without[route.Name] != "" ||
+			route.Name == "host.preview" || route.Name == "organizations.export" ||
 			(route.Level != "" && tried[route.Name]) { // the levels have the same command
 			continue
 		}

@@ -39,8 +39,8 @@ func (p printer) writeCSV(rows [][]string) error {
 // formulaAfterSemicolon matches a formula for spreadsheets in languages in which a semicolon begins a cell.
 var formulaAfterSemicolon = regexp.MustCompile(`;([ "]*[=+@-])`)
 
-// csvCell makes a string of another user harmless: it removes control characters except newlines, and puts an apostrophe before what a
-// spreadsheet would run as a formula.
+// csvCell makes a string of another user harmless: it removes control characters except newlines, and puts an
+// apostrophe before what a spreadsheet would run as a formula.
 func csvCell(text string) string {
 	lines := strings.Split(text, "\n")
 	for i := range lines {

@@ -21,27 +21,43 @@ import (
 )
 
 func debugCommand() command {
-	return command{use: "debug", short: "Collect a debug bundle, or read the data directory of a stopped node",
+	return command{
+		use:   "debug",
+		short: "Collect a debug bundle, or read the data directory of a stopped node",
 		long: `Collect a debug bundle from the running nodes, or read the data directory of a stopped node.
 
 log and state read that directory, or a copy of it, without changing it. Secrets are not shown. For encrypted values,
 the organization and the key are shown.`,
-		example: "  muster cluster debug bundle bundle.tar.gz\n  muster cluster debug log /var/lib/muster --from 1200\n  muster cluster debug state /var/lib/muster host",
+		example: "  muster cluster debug bundle bundle.tar.gz\n  muster cluster debug log /var/lib/muster --from 1200\n" +
+			"  muster cluster debug state /var/lib/muster host",
 		sub: []command{
 			bundleCommand(),
-			{use: "log DATA", short: "Print the entries of the node's log", access: offline, run: debugLog, without: []string{"server"},
+			{
+				use:     "log DATA",
+				short:   "Print the entries of the node's log",
+				access:  offline,
+				run:     debugLog,
+				without: []string{"server"},
 				long: `Print the entries of the node's log: who wrote which rows, and when. Values are not shown, only their size. A damaged
 entry is printed with its index, and the exit status is then 1. Entries that a snapshot replaced, as in a
 restore, are printed as absent. The last entries may never have been committed.`,
 				flags: func(f *pflag.FlagSet) {
 					f.Uint64("from", 0, "first index (default: where the log begins)")
 					f.Uint64("to", 0, "last index (default: where the log ends)")
-				}},
-			{use: "state DATA [TABLE [KEY]]", short: "Print the tables, the rows of one, or one row", access: offline, run: debugState, without: []string{"server"},
+				},
+			},
+			{
+				use:     "state DATA [TABLE [KEY]]",
+				short:   "Print the tables, the rows of one, or one row",
+				access:  offline,
+				run:     debugState,
+				without: []string{"server"},
 				long: `Print the node's tables, the rows of a table, or one row, from its newest snapshot and the log after it. Damaged
 snapshots are skipped, and the log is read up to the first damaged entry. Both are reported on standard error, and the
-exit status is then 1. The last entries may never have been committed.`},
-		}}
+exit status is then 1. The last entries may never have been committed.`,
+			},
+		},
+	}
 }
 
 // openDataDir opens the cluster's folder in a data directory.
@@ -57,7 +73,8 @@ func openDataDir(data string) (*cluster.DataDir, error) {
 }
 
 // errDamage is returned after damage was printed.
-var errDamage = errors.New("damage was found: see above; muster cluster status on another node, and the section on damaged nodes in docs/how-to/cluster.md, help further")
+var errDamage = errors.New("damage was found: see above; muster cluster status on another node, " +
+	"and the section on damaged nodes in docs/how-to/cluster.md, help further")
 
 func debugLog(s *session) (err error) {
 	if s.byPath() {
@@ -98,7 +115,8 @@ func printLogLine(w io.Writer, l cluster.LogLine) error {
 	if l.Time != nil {
 		at = l.Time.Format(time.RFC3339Nano)
 	}
-	head := fmt.Sprintf("%d term %d %s %s %d bytes %s", l.Index, l.Term, l.Kind, at, l.Bytes, strings.TrimSpace(l.Detail+" "+l.Damage))
+	head := fmt.Sprintf("%d term %d %s %s %d bytes %s",
+		l.Index, l.Term, l.Kind, at, l.Bytes, strings.TrimSpace(l.Detail+" "+l.Damage))
 	b.WriteString(strings.TrimRight(head, " ") + "\n")
 	for _, cm := range l.Commits {
 		fmt.Fprintf(&b, "    commit %s base %d by %q reads %d\n", cm.ID, cm.Base, cm.Actor, cm.Reads)
@@ -180,7 +198,14 @@ func (s *session) printState(f *cluster.DataDir, view *state.View, at []string) 
 
 // printContents prints the index of the state, and its tables.
 func (s *session) printContents(view *state.View, sizes map[string]state.TableSize) error {
-	doc, err := json.Marshal(map[string]any{"index": view.Index(), "term": view.Term(), "epoch": view.Epoch(), "time": view.Now(), "schema": state.SchemaOf(view), "tables": sizes})
+	doc, err := json.Marshal(map[string]any{
+		"index":  view.Index(),
+		"term":   view.Term(),
+		"epoch":  view.Epoch(),
+		"time":   view.Now(),
+		"schema": state.SchemaOf(view),
+		"tables": sizes,
+	})
 	if err != nil {
 		return fmt.Errorf("printing: %w", err)
 	}
@@ -188,7 +213,8 @@ func (s *session) printContents(view *state.View, sizes map[string]state.TableSi
 		return s.printDocument(doc)
 	}
 	if s.tabular() {
-		if err := s.printOne(doc, columns("TIME", "time", "INDEX", "index", "TERM", "term", "EPOCH", "epoch", "SCHEMA", "schema")); err != nil {
+		if err := s.printOne(doc,
+			columns("TIME", "time", "INDEX", "index", "TERM", "term", "EPOCH", "epoch", "SCHEMA", "schema")); err != nil {
 			return err
 		}
 		_, _ = fmt.Fprintln(s.w)
@@ -232,7 +258,8 @@ func maskedFields(value []byte) []byte {
 	case json.Unmarshal(value, &doc) == nil && doc != nil:
 		marked := marksSecret(doc)
 		for name, v := range doc {
-			if (marked && (name == "value" || name == "default")) || (isSecretName(name) && string(v) != "true" && string(v) != "false") {
+			if (marked && (name == "value" || name == "default")) ||
+				(isSecretName(name) && string(v) != "true" && string(v) != "false") {
 				doc[name] = json.RawMessage(maskedValue)
 			} else {
 				doc[name] = maskedFields(v)
@@ -264,5 +291,7 @@ func marksSecret(doc map[string]json.RawMessage) bool {
 
 func isSecretName(name string) bool {
 	low := strings.ToLower(name)
-	return slices.ContainsFunc([]string{"hash", "password", "private", "secret"}, func(word string) bool { return strings.Contains(low, word) })
+	return slices.ContainsFunc([]string{"hash", "password", "private", "secret"}, func(word string) bool {
+		return strings.Contains(low, word)
+	})
 }

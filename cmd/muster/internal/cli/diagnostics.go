@@ -21,7 +21,10 @@ const bundleBySignal = `A node that was restarted while there is no leader may n
 the bundle to DATA/bundle.tar.gz.`
 
 func bundleCommand() command {
-	return command{use: "bundle FILE", short: "Save the status, settings, logs, metrics and profiles of all nodes", run: saveBundle,
+	return command{
+		use:   "bundle FILE",
+		short: "Save the status, settings, logs, metrics and profiles of all nodes",
+		run:   saveBundle,
 		flags: func(f *pflag.FlagSet) {
 			f.Int("seconds", 5, "duration of the CPU profiles, up to 20; 0 leaves them out")
 		},
@@ -32,7 +35,8 @@ The bundle has no passwords, tokens, keys or values of settings. Its logs have t
 the addresses of clients.
 
 ` + bundleBySignal,
-		example: "  muster cluster debug bundle bundle.tar.gz --server n1:8000,n2:8000,n3:8000"}
+		example: "  muster cluster debug bundle bundle.tar.gz --server n1:8000,n2:8000,n3:8000",
+	}
 }
 
 func saveBundle(s *session) error {
@@ -40,7 +44,8 @@ func saveBundle(s *session) error {
 	err := s.writeOutput(s.args[0], func(f *os.File) error {
 		line := newStatusLine(s.cmd.ErrOrStderr())
 		line.set("collecting from all nodes, with CPU profiles of " + s.text("seconds") + " s")
-		err := s.cl.Stream(s.ctx, client.Op{Name: "cluster.debug.bundle", Query: url.Values{"seconds": {s.text("seconds")}}}, nil, 0, f)
+		err := s.cl.Stream(s.ctx,
+			client.Op{Name: "cluster.debug.bundle", Query: url.Values{"seconds": {s.text("seconds")}}}, nil, 0, f)
 		line.clear()
 		if model.CodeOf(err) == model.Unavailable {
 			s.note("%s", bundleBySignal)
@@ -87,13 +92,17 @@ func readBundleIndex(f io.ReadSeeker) (index spec.BundleIndex, err error) {
 }
 
 func logLevelCommand() command {
-	return command{use: "log-level [LEVEL]", short: "Show the log level of all nodes, or change it for a time", run: logLevel,
+	return command{
+		use:   "log-level [LEVEL]",
+		short: "Show the log level of all nodes, or change it for a time",
+		run:   logLevel,
 		flags: func(f *pflag.FlagSet) { f.String("for", "10m", "time until the configured level returns, up to 24h") },
 		long: `Show the log level of all nodes, or change it for a time. LEVEL is debug, info, warn or error; reset returns to the configured
 level now. So do SIGHUP and a restart of a node.
 
 It works without a leader. The exit status is 3 if a node did not respond.`,
-		example: "  muster cluster log-level debug --for 10m\n  muster cluster log-level\n  muster cluster log-level reset"}
+		example: "  muster cluster log-level debug --for 10m\n  muster cluster log-level\n  muster cluster log-level reset",
+	}
 }
 
 func logLevel(s *session) error {
@@ -117,7 +126,8 @@ func logLevel(s *session) error {
 			missing = append(missing, l.Node)
 		}
 	}
-	if err := s.printList(items, columns("NODE", "node", "LEVEL", "level", "UNTIL", "until", "CONFIGURED", "configured", "ERROR", "error")); err != nil {
+	if err := s.printList(items, columns("NODE", "node", "LEVEL", "level", "UNTIL", "until", "CONFIGURED",
+		"configured", "ERROR", "error")); err != nil {
 		return err
 	}
 	if len(missing) > 0 {

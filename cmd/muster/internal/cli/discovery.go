@@ -15,14 +15,22 @@ import (
 )
 
 func discoveryCommand() command {
-	return command{use: "discovery NAME [STATE]", short: "Let machines without a token ask to join, and print the line that installs them", route: "discovery.show",
-		extra: 1, run: discovery,
-		long: "STATE is on or off. While discovery is on, this prints one line to paste into a shell on each machine. The line has no secret.\n" +
+	return command{
+		use:   "discovery NAME [STATE]",
+		short: "Let machines without a token ask to join, and print the line that installs them",
+		route: "discovery.show",
+		extra: 1,
+		run:   discovery,
+		long: "STATE is on or off. While discovery is on, this prints one line to paste into a shell on each machine. " +
+			"The line has no secret.\n" +
 			"Each machine waits in muster host list --pending until somebody accepts it, or a rule does.",
-		example: "  muster environment discovery Prod on\n  muster environment discovery Prod --auto-accept 10.1.0.0/16\n  muster environment discovery Prod off",
+		example: "  muster environment discovery Prod on\n  muster environment discovery Prod --auto-accept 10.1.0.0/16\n" +
+			"  muster environment discovery Prod off",
 		flags: func(f *pflag.FlagSet) {
-			f.StringSlice("auto-accept", nil, "accept machines that connect from this `NETWORK` without a person; may be repeated, replaces the former ones; none deletes them")
-		}}
+			f.StringSlice("auto-accept", nil, "accept machines that connect from this `NETWORK` without a person; "+
+				"may be repeated, replaces the former ones; none deletes them")
+		},
+	}
 }
 
 func discovery(s *session) error {
@@ -50,7 +58,8 @@ func discovery(s *session) error {
 		return err
 	}
 	if s.form != formTable {
-		return s.printOne(model.ToJSON(d), columns("ENVIRONMENT", "environment", "ENABLED", "enabled", "AUTO-ACCEPT", "autoAccept", "DISCOVER", "discover", "TRUST", "trust"))
+		return s.printOne(model.ToJSON(d), columns("ENVIRONMENT", "environment", "ENABLED", "enabled", "AUTO-ACCEPT",
+			"autoAccept", "DISCOVER", "discover", "TRUST", "trust"))
 	}
 	if !d.Enabled {
 		s.note("Discovery is off in environment %s.", oneLine(s.args[0]))
@@ -72,21 +81,35 @@ const pendingSelectorHelp = "A selector of pending machines has patterns of name
 // pendingCommands returns the subcommands of host that decide about machines without a token.
 func pendingCommands() []command {
 	return []command{
-		{use: "accept [CODE...]", short: "Make pending machines hosts", run: acceptMachines, in: []string{"org", "env"},
-			long: "Compare the code in muster host list --pending with the one that the machine's agent logs: a machine can claim any name.\n" +
+		{
+			use:   "accept [CODE...]",
+			short: "Make pending machines hosts",
+			run:   acceptMachines,
+			in:    []string{"org", "env"},
+			long: "Compare the code in muster host list --pending with the one that the machine's agent logs: " +
+				"a machine can claim any name.\n" +
 				"-q lists the machines and asks. It leaves out those with a duplicate name.\n" + pendingSelectorHelp,
-			example: "  muster host accept 7K2M-9QXD-41BF\n  muster host accept 7K2M-9QXD-41BF --host db1\n  muster host accept -q 'web* address:10.1.0.0/16'",
+			example: "  muster host accept 7K2M-9QXD-41BF\n  muster host accept 7K2M-9QXD-41BF --host db1\n" +
+				"  muster host accept -q 'web* address:10.1.0.0/16'",
 			flags: func(f *pflag.FlagSet) {
 				pendingFlags(f)
-				f.String("host", "", "the host that the machine becomes; an existing one is taken over with its secrets, unless its agent is connected")
-			}},
-		{use: "reject [CODE...]", short: "Keep pending machines out of the waiting list", run: rejectMachines, in: []string{"org", "env"},
-			long:    "A rejected machine keeps asking, but is neither listed nor accepted by a rule.\n" + pendingSelectorHelp,
-			example: "  muster host reject 7K2M-9QXD-41BF\n  muster host reject -q address:192.0.2.7\n  muster host reject --undo 7K2M-9QXD-41BF -E Prod",
+				f.String("host", "", "the host that the machine becomes; an existing one is taken over with its secrets, "+
+					"unless its agent is connected")
+			},
+		},
+		{
+			use:   "reject [CODE...]",
+			short: "Keep pending machines out of the waiting list",
+			run:   rejectMachines,
+			in:    []string{"org", "env"},
+			long:  "A rejected machine keeps asking, but is neither listed nor accepted by a rule.\n" + pendingSelectorHelp,
+			example: "  muster host reject 7K2M-9QXD-41BF\n  muster host reject -q address:192.0.2.7\n" +
+				"  muster host reject --undo 7K2M-9QXD-41BF -E Prod",
 			flags: func(f *pflag.FlagSet) {
 				pendingFlags(f)
 				f.Bool("undo", false, "let rejected machines ask again")
-			}},
+			},
+		},
 	}
 }
 
@@ -135,9 +158,12 @@ func (s *session) chosenCodes(verb string) (map[string][]string, error) {
 	}
 	codes := map[string][]string{}
 	for _, code := range s.args {
-		found := slices.DeleteFunc(slices.Clone(all), func(m spec.PendingMachine) bool { return !strings.EqualFold(m.Code, code) })
+		found := slices.DeleteFunc(slices.Clone(all), func(m spec.PendingMachine) bool {
+			return !strings.EqualFold(m.Code, code)
+		})
 		if len(found) == 0 {
-			return nil, model.Errorf(model.NotFound, "no machine with the code %q is pending where you may accept machines: see muster host list --pending", code)
+			return nil, model.Errorf(model.NotFound,
+				"no machine with the code %q is pending where you may accept machines: see muster host list --pending", code)
 		} else if len(found) > 1 {
 			return nil, usagef("the machine %s is pending in several environments: give --environment", code)
 		}
@@ -179,14 +205,20 @@ func (s *session) decide(route, done string, codes map[string][]string, body fun
 	if err := s.named("org", org); err != nil {
 		return err
 	}
-	if (s.on("dry-run") || s.peek("plan") != "") && (len(codes) > 1 || len(slices.Concat(slices.Collect(maps.Values(codes))...)) > spec.MaxCodes) {
+	if (s.on("dry-run") || s.peek("plan") != "") &&
+		(len(codes) > 1 || len(slices.Concat(slices.Collect(maps.Values(codes))...)) > spec.MaxCodes) {
 		return usagef("a dry run shows at most %d machines of one environment: choose fewer", spec.MaxCodes)
 	}
 	var all []spec.Decision
 	for _, env := range slices.Sorted(maps.Keys(codes)) {
 		for part := range slices.Chunk(codes[env], spec.MaxCodes) {
 			var out spec.Decisions
-			if err := s.cl.Call(s.ctx, client.Op{Name: route, Params: map[string]string{"org": org["org"], "env": env}, Body: body(part)}, &out); err != nil {
+			if err := s.cl.Call(s.ctx,
+				client.Op{
+					Name:   route,
+					Params: map[string]string{"org": org["org"], "env": env},
+					Body:   body(part),
+				}, &out); err != nil {
 				return err
 			}
 			for _, m := range out.Machines {
@@ -214,7 +246,9 @@ func acceptMachines(s *session) error {
 	if err != nil {
 		return err
 	}
-	return s.decide("discovery.accept", "accepted", codes, func(codes []string) any { return spec.AcceptRequest{Codes: codes, Host: host} })
+	return s.decide("discovery.accept", "accepted", codes, func(codes []string) any {
+		return spec.AcceptRequest{Codes: codes, Host: host}
+	})
 }
 
 func rejectMachines(s *session) error {
@@ -223,7 +257,9 @@ func rejectMachines(s *session) error {
 		if err != nil {
 			return err
 		}
-		return s.decide("discovery.reject", "rejected", codes, func(codes []string) any { return spec.RejectRequest{Codes: codes} })
+		return s.decide("discovery.reject", "rejected", codes, func(codes []string) any {
+			return spec.RejectRequest{Codes: codes}
+		})
 	}
 	if len(s.args) == 0 || s.cmd.Flags().Changed("query") {
 		return usagef("--undo takes codes: muster environment discovery NAME -o yaml lists the rejected ones")

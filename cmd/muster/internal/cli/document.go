@@ -23,9 +23,13 @@ Agents keep facts, packages, updates and commands current by themselves; muster 
 WHEN is the number of a version, yesterday, a day like 2026-01-31, a time like 2026-01-31T12:00:00Z, or how long ago like 24h or 7d.`
 
 func inventoryCommand() command {
-	return command{use: "inventory", short: "Inventory: the facts, packages and documents of hosts",
-		example: "  muster inventory fact show web1\n  muster inventory package list openssl --older-than 3.0.15\n  muster inventory run facter -q env:prod",
-		sub:     []command{runCommand(), runsCommand(), documentCommand(), factCommand(), packageCommand(), viewCommand()}}
+	return command{
+		use:   "inventory",
+		short: "Inventory: the facts, packages and documents of hosts",
+		example: "  muster inventory fact show web1\n  muster inventory package list openssl --older-than 3.0.15\n" +
+			"  muster inventory run facter -q env:prod",
+		sub: []command{runCommand(), runsCommand(), documentCommand(), factCommand(), packageCommand(), viewCommand()},
+	}
 }
 
 func whenFlag(f *pflag.FlagSet, name, what string) {
@@ -115,24 +119,61 @@ func forDocument(route string, c command) command {
 
 func documentCommand() command {
 	const example = "  muster inventory document diff web1 packages --from 7d"
-	return command{use: "document", alias: "documents", short: "The stored responses to inventory commands", long: documentHelp, in: []string{"org", "env"}, example: example, sub: []command{
-		{use: "list [COMMAND]", short: "List documents of many hosts, or one value of each", run: listDocuments,
-			example: "  muster inventory document list -q name:web1\n  muster inventory document list facter --path kernelrelease -q env:prod -o csv",
-			flags:   func(f *pflag.FlagSet) { queryFlag(f); partFlags(f) }},
-		forDocument("host.inventory.documents.show", command{use: "show HOST COMMAND", short: "Show a document", flags: partFlags, send: showDocument,
-			example: "  muster inventory document show web1 facter\n  muster inventory document show web1 packages --at yesterday"}),
-		forDocument("host.inventory.documents.versions.list", command{use: "versions HOST COMMAND", alias: "history", short: "List the versions of a document", list: true,
-			example: "  muster inventory document versions web1 packages",
-			columns: columns("VERSION", "version", "CHANGED", "changed", "CHECKED", "checked", "MS", "durationMs", "EXIT", "exitStatus", "BYTES", "size")}),
-		forDocument("host.inventory.documents.diff.show", command{use: "diff HOST COMMAND [OTHER-HOST]", short: "Compare a document between two times or two hosts", send: diffDocuments,
-			long:    "Without flags, it shows the last change, or how the other host differs now. Lists and strings are compared by their lines, in any order.",
-			example: "  muster inventory document diff web1 packages --from 7d\n  muster inventory document diff web1 packages Staging/web2",
-			flags: func(f *pflag.FlagSet) {
-				whenFlag(f, "from", "the first document")
-				whenFlag(f, "to", "the second document")
-			}}),
-		forDocument("host.inventory.documents.delete", command{use: "delete HOST COMMAND", short: "Delete a document with all its versions", example: "  muster inventory document delete web1 ps"}),
-	}}
+	return command{
+		use:     "document",
+		alias:   "documents",
+		short:   "The stored responses to inventory commands",
+		long:    documentHelp,
+		in:      []string{"org", "env"},
+		example: example,
+		sub: []command{
+			{
+				use:   "list [COMMAND]",
+				short: "List documents of many hosts, or one value of each",
+				run:   listDocuments,
+				example: "  muster inventory document list -q name:web1\n  muster inventory document list facter --path " +
+					"kernelrelease -q env:prod -o csv",
+				flags: func(f *pflag.FlagSet) {
+					queryFlag(f)
+					partFlags(f)
+				},
+			},
+			forDocument("host.inventory.documents.show", command{
+				use:     "show HOST COMMAND",
+				short:   "Show a document",
+				flags:   partFlags,
+				send:    showDocument,
+				example: "  muster inventory document show web1 facter\n  muster inventory document show web1 packages --at yesterday",
+			}),
+			forDocument("host.inventory.documents.versions.list", command{
+				use:     "versions HOST COMMAND",
+				alias:   "history",
+				short:   "List the versions of a document",
+				list:    true,
+				example: "  muster inventory document versions web1 packages",
+				columns: columns("VERSION", "version", "CHANGED", "changed", "CHECKED", "checked", "MS",
+					"durationMs", "EXIT", "exitStatus", "BYTES", "size"),
+			}),
+			forDocument("host.inventory.documents.diff.show", command{
+				use:   "diff HOST COMMAND [OTHER-HOST]",
+				short: "Compare a document between two times or two hosts",
+				send:  diffDocuments,
+				long: "Without flags, it shows the last change, or how the other host differs now. " +
+					"Lists and strings are compared by their lines, in any order.",
+				example: "  muster inventory document diff web1 packages --from 7d\n" +
+					"  muster inventory document diff web1 packages Staging/web2",
+				flags: func(f *pflag.FlagSet) {
+					whenFlag(f, "from", "the first document")
+					whenFlag(f, "to", "the second document")
+				},
+			}),
+			forDocument("host.inventory.documents.delete", command{
+				use:     "delete HOST COMMAND",
+				short:   "Delete a document with all its versions",
+				example: "  muster inventory document delete web1 ps",
+			}),
+		},
+	}
 }
 
 func listDocuments(s *session) error {
@@ -140,7 +181,8 @@ func listDocuments(s *session) error {
 	if err != nil {
 		return err
 	}
-	cols := columns("HOST", "host", "ENVIRONMENT", "environment", "COMMAND", "command", "VERSION", "version", "CHANGED", "changed")
+	cols := columns("HOST", "host", "ENVIRONMENT", "environment", "COMMAND", "command",
+		"VERSION", "version", "CHANGED", "changed")
 	if s.text("path") != "" {
 		cols = append(cols, columns("VALUE", "value")...)
 	} else {
@@ -189,7 +231,8 @@ func printMembers(s *session, value json.RawMessage) error {
 }
 
 func describeVersion(d spec.Document) string {
-	return oneLine(fmt.Sprintf("%s of %s/%s, version %d of %s", d.Command, d.Environment, d.Host, d.Version, readableTime(d.Changed.Format(time.RFC3339))))
+	return oneLine(fmt.Sprintf("%s of %s/%s, version %d of %s",
+		d.Command, d.Environment, d.Host, d.Version, readableTime(d.Changed.Format(time.RFC3339))))
 }
 
 // valueLines returns a document for people: strings and lists of lines as they were printed, other values as YAML.
@@ -241,20 +284,44 @@ func diffDocuments(s *session, op client.Op) error {
 }
 
 func factCommand() command {
-	long := "Agents keep these facts current:\n\n  " + strings.Join(wrap(strings.Join(inventory.FactNames(), ", "), 100, 0), "\n  ") +
-		"\n\nand ip.INTERFACE, ip6.INTERFACE and mac.INTERFACE. Names like memtotal, platform and ipaddress are aliases. In a selector, write fact.os:debian."
+	long := "Agents keep these facts current:\n\n  " +
+		strings.Join(wrap(strings.Join(inventory.FactNames(), ", "), 100, 0), "\n  ") +
+		"\n\nand ip.INTERFACE, ip6.INTERFACE and mac.INTERFACE. Names like memtotal, platform and ipaddress are aliases. " +
+		"In a selector, write fact.os:debian."
 	const example = "  muster inventory fact list kernel -q env:prod"
-	return command{use: "fact", alias: "facts", short: "System, hardware and addresses of hosts", long: long, in: []string{"org", "env"}, example: example, sub: []command{
-		{use: "show HOST", short: "Show all facts of a host", flags: atFlag, run: func(s *session) error {
-			op, err := s.onDocument("host.inventory.documents.show", model.DocumentFacts)
-			if err != nil {
-				return err
-			}
-			return showDocument(s, op)
-		}},
-		{use: "list FACT", short: "List one fact of many hosts", long: long, example: "  muster inventory fact list kernel -q env:prod", run: listFact,
-			flags: func(f *pflag.FlagSet) { queryFlag(f); atFlag(f) }},
-	}}
+	return command{
+		use:     "fact",
+		alias:   "facts",
+		short:   "System, hardware and addresses of hosts",
+		long:    long,
+		in:      []string{"org", "env"},
+		example: example,
+		sub: []command{
+			{
+				use:   "show HOST",
+				short: "Show all facts of a host",
+				flags: atFlag,
+				run: func(s *session) error {
+					op, err := s.onDocument("host.inventory.documents.show", model.DocumentFacts)
+					if err != nil {
+						return err
+					}
+					return showDocument(s, op)
+				},
+			},
+			{
+				use:     "list FACT",
+				short:   "List one fact of many hosts",
+				long:    long,
+				example: "  muster inventory fact list kernel -q env:prod",
+				run:     listFact,
+				flags: func(f *pflag.FlagSet) {
+					queryFlag(f)
+					atFlag(f)
+				},
+			},
+		},
+	}
 }
 
 func listFact(s *session) error {
@@ -266,29 +333,45 @@ func listFact(s *session) error {
 		return err
 	}
 	op.Query.Set("command", model.DocumentFacts)
-	return command{list: true, columns: columns("HOST", "host", "ENVIRONMENT", "environment", "VALUE", "value")}.print(s, op)
+	return command{
+		list:    true,
+		columns: columns("HOST", "host", "ENVIRONMENT", "environment", "VALUE", "value"),
+	}.print(s, op)
 }
 
 func packageCommand() command {
 	const example = "  muster inventory package list openssl --older-than 3.0.15"
-	return command{use: "package", alias: "packages", short: "The packages that are installed on hosts", in: []string{"org", "env"}, example: example, sub: []command{{
-		use: "list [PACKAGE]", short: "List who has a package, in which version, and since when", run: listPackages,
-		long: "PACKAGE is a name, or a pattern like 'libssl*'. SINCE is when the host first reported this version, INSTALLED when it first\n" +
-			"reported the package. \"before\" means that it was in the host's first report already.",
-		example: "  muster inventory package list openssl --older-than 3.0.15\n  muster inventory package list 'nginx*' -q env:prod -o csv\n" +
-			"  muster inventory package list --updates --security",
-		flags: func(f *pflag.FlagSet) {
-			queryFlag(f)
-			f.Bool("updates", false, "only packages that have an update, with the offered version")
-			f.Bool("security", false, "only packages that have a security update")
-			f.String("older-than", "", "only versions below this `VERSION`")
-		},
-	}}}
+	return command{
+		use:     "package",
+		alias:   "packages",
+		short:   "The packages that are installed on hosts",
+		in:      []string{"org", "env"},
+		example: example,
+		sub: []command{{
+			use:   "list [PACKAGE]",
+			short: "List who has a package, in which version, and since when",
+			run:   listPackages,
+			long: "PACKAGE is a name, or a pattern like 'libssl*'. SINCE is when the host first reported this version, " +
+				"INSTALLED when it first\n" +
+				"reported the package. \"before\" means that it was in the host's first report already.",
+			example: "  muster inventory package list openssl --older-than 3.0.15\n" +
+				"  muster inventory package list 'nginx*' -q env:prod -o csv\n" +
+				"  muster inventory package list --updates --security",
+			flags: func(f *pflag.FlagSet) {
+				queryFlag(f)
+				f.Bool("updates", false, "only packages that have an update, with the offered version")
+				f.Bool("security", false, "only packages that have a security update")
+				f.String("older-than", "", "only versions below this `VERSION`")
+			},
+		}},
+	}
 }
 
 func listPackages(s *session) error {
 	if len(s.args) > 0 && strings.ContainsAny(s.args[0], "<=>") {
-		return usagef("%q is no name of a package: give the name and --older-than VERSION, or use muster host list 'package.%[1]s'", s.args[0])
+		return usagef(
+			"%q is no name of a package: give the name and --older-than VERSION, or use muster host list 'package.%[1]s'",
+			s.args[0])
 	}
 	op, err := s.acrossHosts("inventory.packages.list", "name")
 	if err != nil {
@@ -297,7 +380,8 @@ func listPackages(s *session) error {
 	if s.on("updates") || s.on("security") {
 		return listUpdates(s, op)
 	}
-	cols := columns("HOST", "host", "ENVIRONMENT", "environment", "PACKAGE", "package", "VERSION", "version", "SINCE", "since", "INSTALLED", "installed")
+	cols := columns("HOST", "host", "ENVIRONMENT", "environment", "PACKAGE", "package", "VERSION", "version",
+		"SINCE", "since", "INSTALLED", "installed")
 	if !s.tabular() {
 		return command{list: true, columns: cols}.print(s, op)
 	}

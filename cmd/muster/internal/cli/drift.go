@@ -34,23 +34,52 @@ With HOST, list what has drifted on it, cannot be checked or is not applied.
 ` + diffHelp
 
 func driftCommand() command {
-	return command{use: "drift", short: "Drift: where machines differ from their description",
+	return command{
+		use:     "drift",
+		short:   "Drift: where machines differ from their description",
 		long:    "Drift is a difference between a machine and its description. Answer it with reapply, adopt, waive or ask.",
 		example: "  muster drift list\n  muster drift list web1 --diff\n  muster drift reapply web1 --wait",
 		sub: append(answerCommands(), driftModeCommand(),
-			command{use: "list [HOST]", short: "List the drift of all hosts, or of one", route: "host.compliance.list", long: driftListHelp, run: listDrift,
-				example: "  muster drift list\n  muster drift list -q env:prod --by host\n  muster drift list -o csv\n  muster drift list web1 --diff",
+			command{
+				use:   "list [HOST]",
+				short: "List the drift of all hosts, or of one",
+				route: "host.compliance.list",
+				long:  driftListHelp,
+				run:   listDrift,
+				example: "  muster drift list\n  muster drift list -q env:prod --by host\n  muster drift list -o csv\n" +
+					"  muster drift list web1 --diff",
 				flags: func(f *pflag.FlagSet) {
 					queryFlag(f)
 					f.String("by", "", "without HOST: group by resource (the default), host, environment or none")
 					f.String("resource", "", "without HOST: only the resource with this name or id")
 					f.Bool("diff", false, "with HOST: also print the diffs of files")
-				}},
-			command{use: "show HOST RESOURCE", short: "Show what differs at one resource, with the diff of a file", route: "host.compliance.list", extra: 1,
-				long: diffHelp, run: showDrift, example: "  muster drift show web1 applications/nginx/files/nginx.conf"},
-			command{use: "status HOST", short: "Show whether a host is in sync, or why not", route: "host.sync.show", long: syncHelp, send: showSync},
-			command{use: "delete HOST [RESOURCE]", short: "Delete the report of a drifted resource, or all of a host", route: "host.compliance.clear", extra: 1, run: deleteDrift,
-				flags: func(f *pflag.FlagSet) { f.Bool("all", false, "all reports of the host") }})}
+				},
+			},
+			command{
+				use:     "show HOST RESOURCE",
+				short:   "Show what differs at one resource, with the diff of a file",
+				route:   "host.compliance.list",
+				extra:   1,
+				long:    diffHelp,
+				run:     showDrift,
+				example: "  muster drift show web1 applications/nginx/files/nginx.conf",
+			},
+			command{
+				use:   "status HOST",
+				short: "Show whether a host is in sync, or why not",
+				route: "host.sync.show",
+				long:  syncHelp,
+				send:  showSync,
+			},
+			command{
+				use:   "delete HOST [RESOURCE]",
+				short: "Delete the report of a drifted resource, or all of a host",
+				route: "host.compliance.clear",
+				extra: 1,
+				run:   deleteDrift,
+				flags: func(f *pflag.FlagSet) { f.Bool("all", false, "all reports of the host") },
+			}),
+	}
 }
 
 // showSync prints the status of a host, or as a document what keeps it from being in sync.
@@ -98,13 +127,14 @@ func deleteDrift(s *session) error {
 	return err
 }
 
-// onDriftedResource returns an operation for the arguments HOST and applications/APPLICATION/COLLECTION/NAME. The name may have
-// slashes.
+// onDriftedResource returns an operation for the arguments HOST and applications/APPLICATION/COLLECTION/NAME. The name
+// may have slashes.
 func (s *session) onDriftedResource(route string) (client.Op, error) {
 	op := client.Op{Name: route}
 	parts := strings.SplitN(strings.Trim(s.args[1], "/"), "/", 4)
 	if len(parts) != 4 || parts[0] != "applications" {
-		return op, usagef("a resource is named applications/APPLICATION/COLLECTION/NAME, not %q: see muster drift list", s.args[1])
+		return op, usagef("a resource is named applications/APPLICATION/COLLECTION/NAME, not %q: see muster drift list",
+			s.args[1])
 	}
 	return op, s.fill(&op, append([]string{s.args[0]}, parts[1:]...))
 }
@@ -162,7 +192,8 @@ func showDrift(s *session) error {
 		if err != nil {
 			return err
 		}
-		if found := slices.DeleteFunc(status.Resources, func(r model.SyncResource) bool { return r.ID != id }); len(found) > 0 {
+		if found := slices.DeleteFunc(status.Resources,
+			func(r model.SyncResource) bool { return r.ID != id }); len(found) > 0 {
 			return s.printDrift(op.Params, found, true)
 		}
 	}
@@ -176,7 +207,8 @@ func showDrift(s *session) error {
 	return s.printDrift(op.Params, []model.SyncResource{{ID: id, Message: field(parse(doc), "message")}}, false)
 }
 
-// printDrift prints a sentence for each resource, the diffs of files if they are wanted, and the commands that repair the resources.
+// printDrift prints a sentence for each resource, the diffs of files if they are wanted, and the commands that repair
+// the resources.
 func (s *session) printDrift(host map[string]string, resources []model.SyncResource, diffs bool) error {
 	rows := [][]string{{"ID", "DIFFERENCE"}}
 	var ids, commands []string
@@ -216,7 +248,8 @@ func (s *session) printDrift(host map[string]string, resources []model.SyncResou
 	return nil
 }
 
-// fileDiff returns the diff of a resource after an empty line, or "" if it has none. more is false if other diffs would fail too.
+// fileDiff returns the diff of a resource after an empty line, or "" if it has none. more is false if other diffs would
+// fail too.
 func (s *session) fileDiff(host map[string]string, id string) (text string, more bool) {
 	parts := strings.SplitN(id, "/", 4)
 	if len(parts) != 4 || parts[2] != model.TypeFiles {

@@ -48,7 +48,8 @@ func (sh *shell) drifts(collection, name, expected, observed string) {
 		if err != nil {
 			return err
 		}
-		return agents.PutCompliance(tx, h.ID, model.Origin{Application: "web", Type: collection, Name: name}, json.RawMessage(expected), json.RawMessage(observed))
+		return agents.PutCompliance(tx, h.ID, model.Origin{Application: "web", Type: collection, Name: name},
+			json.RawMessage(expected), json.RawMessage(observed))
 	})
 	if err != nil {
 		sh.t.Fatal(err)
@@ -87,12 +88,14 @@ func TestDriftIsReadable(t *testing.T) {
 	stop := sh.agent("")
 	sh.ok("host install web1 web --wait")
 	stop()
-	sh.drifts("files", "motd", `{"content":"sha256:1f","mode":"0644"}`, `{"content":"sha256:2e","mode":"0600","linesAdded":2,"linesRemoved":1}`)
+	sh.drifts("files", "motd", `{"content":"sha256:1f","mode":"0644"}`,
+		`{"content":"sha256:2e","mode":"0600","linesAdded":2,"linesRemoved":1}`)
 	sh.drifts("services", "nginx", `{"running":true}`, `{"running":false}`)
 	const diff = "\n-hello world\n+hello you\n second\n+third line\n"
 	for _, line := range []string{"drift list web1 --diff", "drift show web1 applications/web/files/motd"} {
 		got := sh.ok(line)
-		if !strings.Contains(got, "/etc/motd: content differs (+2 −1), mode 0600 instead of 0644") || !strings.Contains(got, diff) || strings.Contains(got, "sha256") || widest(got) > tableWidth {
+		if !strings.Contains(got, "/etc/motd: content differs (+2 −1), mode 0600 instead of 0644") ||
+			!strings.Contains(got, diff) || strings.Contains(got, "sha256") || widest(got) > tableWidth {
 			t.Errorf("muster %s:\n%s", line, got)
 		}
 	}
@@ -115,13 +118,17 @@ func TestDriftIsReadable(t *testing.T) {
 		}
 	}
 
-	for _, line := range []string{"log events", "log events -o json", "drift list web1 -o json", "drift status web1 -o json"} {
-		if got := sh.ok(line); !strings.Contains(got, "/etc/motd: content differs (+2 −1), mode 0600 instead of 0644") || !strings.Contains(got, "DRIFTED") {
+	for _, line := range []string{
+		"log events", "log events -o json", "drift list web1 -o json", "drift status web1 -o json",
+	} {
+		if got := sh.ok(line); !strings.Contains(got, "/etc/motd: content differs (+2 −1), mode 0600 instead of 0644") ||
+			!strings.Contains(got, "DRIFTED") {
 			t.Errorf("muster %s:\n%s", line, got)
 		}
 	}
 
-	if got := sh.ok("drift status web1"); !strings.HasPrefix(got, "STATUS  drifted\nREASON  ") || strings.Contains(got, "DRIFTED") {
+	if got := sh.ok("drift status web1"); !strings.HasPrefix(got, "STATUS  drifted\nREASON  ") ||
+		strings.Contains(got, "DRIFTED") {
 		t.Errorf("muster drift status:\n%s", got)
 	}
 
@@ -131,7 +138,8 @@ func TestDriftIsReadable(t *testing.T) {
 	sh.ok("group add readonly ray --no-environment")
 	sh.env["MUSTER_USER"] = "ray"
 	sh.env["MUSTER_PASSWORD_FILE"] = pw
-	if got := sh.ok("drift list web1 --diff"); !strings.Contains(got, "content differs (+2 −1), mode") || strings.Contains(got, "third") {
+	if got := sh.ok("drift list web1 --diff"); !strings.Contains(got, "content differs (+2 −1), mode") ||
+		strings.Contains(got, "third") {
 		t.Errorf("a reader sees:\n%s", got)
 	}
 
@@ -141,8 +149,14 @@ func TestDriftIsReadable(t *testing.T) {
 	sh.ok("setting delete greeting")
 	sh.ok("setting create greeting -f " + sh.file("secret.yaml", "value: hunter2\nschema: {type: string, secret: true}"))
 	machine["/etc/motd"] = "hello hunter1\nsecond\n"
-	for _, line := range []string{"drift list web1 --diff", "drift show web1 applications/web/files/motd", "host reapply web1 web motd --dry-run", "host show web1"} {
-		if got := sh.ok(line); strings.Contains(got, "hunter") || (!strings.Contains(got, "hello ********") && line != "host show web1") {
+	for _, line := range []string{
+		"drift list web1 --diff",
+		"drift show web1 applications/web/files/motd",
+		"host reapply web1 web motd --dry-run",
+		"host show web1",
+	} {
+		if got := sh.ok(line); strings.Contains(got, "hunter") ||
+			(!strings.Contains(got, "hello ********") && line != "host show web1") {
 			t.Errorf("muster %s shows a secret, or no diff:\n%s", line, got)
 		}
 	}
@@ -170,7 +184,12 @@ func TestDriftOfManyHostsNamesTheFirstCauses(t *testing.T) {
 	var single []model.DriftGroup
 	for _, host := range []string{"a", "b", "c", "d"} {
 		causes := []*model.DriftDifference{{Cause: "login on " + host}}
-		single = append(single, model.DriftGroup{ID: "Dev/" + host + "/" + id, Environment: "Dev", Host: host, Differences: causes})
+		single = append(single, model.DriftGroup{
+			ID:          "Dev/" + host + "/" + id,
+			Environment: "Dev",
+			Host:        host,
+			Differences: causes,
+		})
 	}
 	text := driftText([]model.DriftGroup{{ID: id}}, single)
 	if !strings.Contains(text, "likely cause on Dev/b: login on b") || strings.Contains(text, "login on d") {

@@ -29,9 +29,14 @@ the current environment, and with --no-environment the organization. Agents foll
 With --host, the command shows the mode of each resource and where it comes from.`
 
 func driftModeCommand() command {
-	return command{use: "mode [MODE]", short: "Show or set whether drift is reported or corrected", long: driftModeHelp, run: driftMode,
+	return command{
+		use:   "mode [MODE]",
+		short: "Show or set whether drift is reported or corrected",
+		long:  driftModeHelp,
+		run:   driftMode,
 		example: "  muster drift mode enforce -E Prod\n  muster drift mode enforce --application nginx --attempts 3 --backoff 1m\n" +
-			"  muster drift mode report --application nginx --resource files/nginx.conf\n  muster drift mode report-only --host db1\n" +
+			"  muster drift mode report --application nginx --resource files/nginx.conf\n" +
+			"  muster drift mode report-only --host db1\n" +
 			"  muster drift mode --host web1",
 		flags: func(f *pflag.FlagSet) {
 			pathFlag(f, "host")
@@ -39,8 +44,10 @@ func driftModeCommand() command {
 			f.String("application", "", "the application, on all its hosts")
 			f.String("resource", "", "with --application: one of its resources, as COLLECTION/NAME")
 			f.Int("attempts", 0, "corrections in a row after which the agent gives up; 0 inherits, and the default is 5")
-			f.Duration("backoff", 0, "wait after the first correction, doubled after each further one; 0 inherits, and the default is 5s")
-		}}
+			f.Duration("backoff", 0,
+				"wait after the first correction, doubled after each further one; 0 inherits, and the default is 5s")
+		},
+	}
 }
 
 func driftMode(s *session) error {
@@ -132,7 +139,9 @@ func (s *session) driftPatch() (map[string]any, error) {
 // findResource returns a resource COLLECTION/NAME of an application's document, and the name of its list.
 func findResource(doc map[string]any, resource string) (list string, item map[string]any, err error) {
 	var known []string
-	for _, list := range []string{"groups", "users", "repositories", "packages", "directories", "trees", "files", "resources", "services"} {
+	for _, list := range []string{
+		"groups", "users", "repositories", "packages", "directories", "trees", "files", "resources", "services",
+	} {
 		items, _ := doc[list].([]any)
 		for _, value := range items {
 			item, _ := value.(map[string]any)
@@ -150,7 +159,8 @@ func findResource(doc map[string]any, resource string) (list string, item map[st
 			known = append(known, collection+name)
 		}
 	}
-	return "", nil, model.Errorf(model.NotFound, "the application has no resource %q; it has: %.400s", resource, cmp.Or(strings.Join(known, ", "), "none"))
+	return "", nil, model.Errorf(model.NotFound, "the application has no resource %q; it has: %.400s",
+		resource, cmp.Or(strings.Join(known, ", "), "none"))
 }
 
 // printDriftRule prints what one level states.
@@ -174,7 +184,8 @@ func (s *session) printDriftRule(level string, show client.Op) (err error) {
 			rule[key] = "not stated"
 		}
 	}
-	return s.printOne(model.ToJSON(rule), columns("LEVEL", "level", "NAME", "name", "MODE", "drift", "ATTEMPTS", "driftAttempts", "BACKOFF (S)", "driftWait"))
+	return s.printOne(model.ToJSON(rule),
+		columns("LEVEL", "level", "NAME", "name", "MODE", "drift", "ATTEMPTS", "driftAttempts", "BACKOFF (S)", "driftWait"))
 }
 
 func (s *session) enforcement(host map[string]string) (e model.Enforcement, err error) {
@@ -188,11 +199,15 @@ func (s *session) printEnforcement(host map[string]string) error {
 	if err != nil {
 		return err
 	}
-	cols := columns("RESOURCE", "id", "MODE", "drift", "FROM", "from", "ATTEMPTS", "driftAttempts", "BACKOFF (S)", "driftWait", "NOTE", "note")
+	cols := columns("RESOURCE", "id", "MODE", "drift", "FROM", "from", "ATTEMPTS", "driftAttempts",
+		"BACKOFF (S)", "driftWait", "NOTE", "note")
 	if !s.tabular() {
 		return s.printOne(model.ToJSON(e), cols)
 	}
-	rows := []json.RawMessage{model.ToJSON(model.EnforcedResource{ID: "(host " + host["host"] + ")", EffectiveDrift: e.EffectiveDrift})}
+	rows := []json.RawMessage{model.ToJSON(model.EnforcedResource{
+		ID:             "(host " + host["host"] + ")",
+		EffectiveDrift: e.EffectiveDrift,
+	})}
 	for _, r := range e.Resources {
 		rows = append(rows, model.ToJSON(r))
 	}
@@ -237,7 +252,8 @@ func pauseHost(s *session, op client.Op) error {
 	}
 }
 
-// confirmPauses waits until the agents of hosts, given as ENVIRONMENT/HOST, know of their maintenance windows, and names those that do not.
+// confirmPauses waits until the agents of hosts, given as ENVIRONMENT/HOST, know of their maintenance windows, and
+// names those that do not.
 func (s *session) confirmPauses(org string, hosts []string) error {
 	ctx, cancel := context.WithTimeout(s.ctx, confirmTimeout)
 	defer cancel()
@@ -280,7 +296,8 @@ func (s *session) noteConfirmation(e model.Enforcement) {
 	case e.PauseConfirmed && s.tabular():
 		s.note("the agent has confirmed the pause")
 	case !e.PauseConfirmed && e.Pause != nil && e.Agent != "none":
-		s.note("warning: the agent has not confirmed the pause, and still corrects what is enforced; before you work on the machine, "+
+		s.note("warning: the agent has not confirmed the pause, and still corrects what is enforced; "+
+			"before you work on the machine, "+
 			"run there: muster-agent pause --for %s", max(time.Until(e.Pause.Until).Round(time.Minute), time.Minute))
 	}
 }

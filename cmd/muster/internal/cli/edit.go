@@ -88,12 +88,13 @@ func (n noun) send(s *session, op client.Op, text []byte) error {
 	return command{columns: n.Command.Columns}.print(s, op)
 }
 
-// editor lets a person edit the text, with the reason above it why the server did not accept it, and returns the text without the
-// comments at its top.
+// editor lets a person edit the text, with the reason above it why the server did not accept it, and returns the text
+// without the comments at its top.
 func (n noun) editor(s *session, path string, text []byte, refused error) ([]byte, error) {
 	head := "# " + n.Command.Noun + " " + oneLine(s.args[0]) + "\n"
 	if refused != nil {
-		head += "#\n# It was not accepted:\n#   " + oneLine(refused.Error()) + "\n# Correct it, or leave it unchanged to cancel.\n"
+		head += "#\n# It was not accepted:\n#   " + oneLine(refused.Error()) +
+			"\n# Correct it, or leave it unchanged to cancel.\n"
 	} else {
 		if n.Name == "application" && bytes.Contains(append([]byte("\n"), text...), []byte("\nformat: 2\n")) {
 			head += "# This is the whole application. "
@@ -150,8 +151,11 @@ func (n noun) editable(doc json.RawMessage) ([]byte, error) {
 	if err != nil {
 		return nil, fmt.Errorf("reading the document: %w", err)
 	}
-	for _, f := range slices.Concat([]string{"uuid", "version", "organization", "state", "sync", "reason", "failedChanges", "pause", "created", "creator", "canPull", "canPush", "publishedAs", "purchasedAs",
-		"locked", "accessKey", "secretKey", "lastUsed"}, n.elsewhere()) {
+	for _, f := range slices.Concat([]string{
+		"uuid", "version", "organization", "state", "sync", "reason", "failedChanges", "pause", "created",
+		"creator", "canPull", "canPush", "publishedAs", "purchasedAs",
+		"locked", "accessKey", "secretKey", "lastUsed",
+	}, n.elsewhere()) {
 		o.RemoveValueForKey(f)
 	}
 	for _, list := range []string{"files", "parameters"} {

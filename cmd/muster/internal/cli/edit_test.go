@@ -27,7 +27,8 @@ func TestEdit(t *testing.T) {
 		t.Errorf("afterwards: %s", got)
 	}
 	b, err := os.ReadFile(seen)
-	if err != nil || !strings.HasPrefix(string(b), "# environment Dev\n") || !strings.Contains(string(b), "name: Dev\n") || strings.Contains(string(b), "uuid") {
+	if err != nil || !strings.HasPrefix(string(b), "# environment Dev\n") || !strings.Contains(string(b), "name: Dev\n") ||
+		strings.Contains(string(b), "uuid") {
 		t.Errorf("the editor gets %v:\n%s", err, b)
 	}
 	before := sh.db.Local().Index()
@@ -41,7 +42,8 @@ func TestEdit(t *testing.T) {
 		t.Error("something was written")
 	}
 	// A string that is wrong comes back with the reason, then it is taken.
-	sh.editor(`if grep -q "was not accepted" "$1"; then grep -A1 "was not accepted" "$1" >> ` + seen + `2; sed -i 's/^oops$/description: mended/; s/^name: .*/name: Dev/' "$1"
+	sh.editor(`if grep -q "was not accepted" "$1"; then grep -A1 "was not accepted" "$1" >> ` + seen +
+		`2; sed -i 's/^oops$/description: mended/; s/^name: .*/name: Dev/' "$1"
 else sed -i 's/^description: .*/oops/' "$1"; fi`)
 	sh.ok("environment edit Dev")
 	if got := sh.ok("environment show Dev"); !strings.Contains(got, "mended") {
@@ -76,7 +78,8 @@ func TestEditConflict(t *testing.T) {
 	sh := newShell(t).seed()
 	t.Setenv("TMPDIR", sh.dir)
 	gate := filepath.Join(sh.dir, "gate")
-	sh.editor(`touch ` + gate + `; while [ -e ` + gate + ` ]; do sleep 0.05; done; sed -i 's/^description: .*/description: mine/' "$1"`)
+	sh.editor(`touch ` + gate + `; while [ -e ` + gate +
+		` ]; do sleep 0.05; done; sed -i 's/^description: .*/description: mine/' "$1"`)
 	type result struct {
 		errs string
 		code int
@@ -86,12 +89,16 @@ func TestEditConflict(t *testing.T) {
 		_, errs, code := sh.run("environment edit Dev")
 		done <- result{errs, code}
 	}()
-	poll.Until(t, "the editor runs", func() bool { _, err := os.Stat(gate); return err == nil })
+	poll.Until(t, "the editor runs", func() bool {
+		_, err := os.Stat(gate)
+		return err == nil
+	})
 	sh.ok("environment update Dev --description theirs")
 	if err := os.Remove(gate); err != nil {
 		t.Fatal(err)
 	}
-	if r := <-done; r.code != exitConflict || !strings.Contains(r.errs, "has changed") || !strings.Contains(r.errs, "your text is kept") {
+	if r := <-done; r.code != exitConflict || !strings.Contains(r.errs, "has changed") ||
+		!strings.Contains(r.errs, "your text is kept") {
 		t.Errorf("%d %s", r.code, r.errs)
 	}
 	if got := sh.ok("environment show Dev"); !strings.Contains(got, "theirs") {

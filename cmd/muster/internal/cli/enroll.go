@@ -10,10 +10,17 @@ import (
 )
 
 func enrollTokenCreate() command {
-	return command{use: "create", short: "Create a token, and print the line that installs and enrolls a machine with it", route: "enrolltokens.create", send: printInstallLine,
-		long: "Prints one line to paste into a shell on each machine. It downloads install.sh from the node, checks its SHA-256 and runs it.\n" +
-			"Each machine becomes a host of the environment, named after its host name, with the labels and applications given here.\n" +
-			"An existing host without a machine is taken over by its name. If it has secrets or other labels, that needs --host or --take-over.\n" +
+	return command{
+		use:   "create",
+		short: "Create a token, and print the line that installs and enrolls a machine with it",
+		route: "enrolltokens.create",
+		send:  printInstallLine,
+		long: "Prints one line to paste into a shell on each machine. It downloads install.sh from the node, " +
+			"checks its SHA-256 and runs it.\n" +
+			"Each machine becomes a host of the environment, named after its host name, with the labels and applications " +
+			"given here.\n" +
+			"An existing host without a machine is taken over by its name. If it has secrets or other labels, " +
+			"that needs --host or --take-over.\n" +
 			"The line contains the token, which is a secret and is printed only now.",
 		flags: func(f *pflag.FlagSet) {
 			f.Int("uses", 0, "how many machines may enroll with it (default: any number, until it expires)")
@@ -22,7 +29,8 @@ func enrollTokenCreate() command {
 			f.StringSlice("application", nil, "application to install on its hosts; may be repeated")
 			_ = f.SetAnnotation("application", namesType, []string{"application"}) // the flag is there
 			f.String("host", "", "the existing host that the machine becomes, whatever its name; the token works once")
-			f.Bool("take-over", false, "let machines become existing hosts by their name, even those with secrets or other labels")
+			f.Bool("take-over", false,
+				"let machines become existing hosts by their name, even those with secrets or other labels")
 			tokenOnlyFlag(f)
 		},
 		request: func(s *session, op *client.Op) error {
@@ -34,10 +42,17 @@ func enrollTokenCreate() command {
 				uses = 1
 			}
 			labels, err := changeLabels(nil, s.list("label"))
-			op.Body = spec.EnrollTokenRequest{Uses: &uses, Expires: s.text("expires"), Labels: labels, Applications: s.list("application"),
-				Host: s.text("host"), TakeOver: s.on("take-over")}
+			op.Body = spec.EnrollTokenRequest{
+				Uses:         &uses,
+				Expires:      s.text("expires"),
+				Labels:       labels,
+				Applications: s.list("application"),
+				Host:         s.text("host"),
+				TakeOver:     s.on("take-over"),
+			}
 			return err
-		}}
+		},
+	}
 }
 
 func tokenOnlyFlag(f *pflag.FlagSet) {

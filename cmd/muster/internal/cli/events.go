@@ -20,18 +20,24 @@ import (
 const followWait = 30 * time.Second
 
 func eventsCommand() command {
-	return command{use: "events", short: "List what was created, updated and deleted, or follow it", run: printEvents, without: []string{"environment", "host"},
+	return command{
+		use:     "events",
+		short:   "List what was created, updated and deleted, or follow it",
+		run:     printEvents,
+		without: []string{"environment", "host"},
 		long: `What was created, updated and deleted: who did it, when, and the path of the object. It shows one
 organization, or for administrators all, if none is given. The cluster keeps some ten thousands of events, and
 deletes the oldest first.
 
 --follow continues until it is stopped, even if a node fails. Each event has a cursor; --after continues
 after it, on any node. If the cursor is too old, or from before a restore, the error says how to continue.`,
-		example: "  muster log events --organization acme\n  muster log events --follow --after now\n  muster log events --follow -o json --after 1700000000000-42-1",
+		example: "  muster log events --organization acme\n  muster log events --follow --after now\n" +
+			"  muster log events --follow -o json --after 1700000000000-42-1",
 		flags: func(f *pflag.FlagSet) {
 			f.Bool("follow", false, "go on with what happens next; with -o json one object a line")
 			f.String("after", "", "only those after this cursor; now begins with the next")
-		}}
+		},
+	}
 }
 
 // events returns events of the organization in --organization, or else of all.
@@ -83,7 +89,8 @@ func printEvents(s *session) error {
 			if s.form == "json" {
 				line = string(doc)
 			} else if s.tabular() {
-				line = oneLine(fmt.Sprintf("%s  %-12s  %-16s  %s  %s  %s", readableTime(e.Time), e.Organization, e.Kind, shortPath(e.Path), e.Actor, e.Waiting))
+				line = oneLine(fmt.Sprintf("%s  %-12s  %-16s  %s  %s  %s",
+					readableTime(e.Time), e.Organization, e.Kind, shortPath(e.Path), e.Actor, e.Waiting))
 			}
 			if s.tabular() && noteLine(e.EventNote) != "" {
 				line += "\n" + noteLine(e.EventNote)
@@ -100,9 +107,11 @@ func printEvents(s *session) error {
 	}
 }
 
-// printEventList prints events. In a table, the sentence or path of an event has a line of its own, so that it is never truncated.
+// printEventList prints events. In a table, the sentence or path of an event has a line of its own, so that it is never
+// truncated.
 func (s *session) printEventList(all []json.RawMessage) error {
-	cols := columns("CURSOR", "cursor", "TIME", "time", "ORGANIZATION", "organization", "KIND", "kind", "OBJECT", "object", "ACTOR", "actor", "WAITS", "waiting")
+	cols := columns("CURSOR", "cursor", "TIME", "time", "ORGANIZATION", "organization", "KIND", "kind",
+		"OBJECT", "object", "ACTOR", "actor", "WAITS", "waiting")
 	if s.form != formTable {
 		return s.printList(all, append(cols, columns("PATH", "path", "STATUS", "summary.status", "MESSAGE", "message")...))
 	}

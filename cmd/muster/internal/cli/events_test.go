@@ -24,11 +24,16 @@ func TestEventsCommand(t *testing.T) {
 		t.Fatalf("%v, %v", all, err)
 	}
 	var rest []spec.Event
-	if err := json.Unmarshal([]byte(sh.ok("log events -o json --after "+all[1].Cursor)), &rest); err != nil || len(rest) != len(all)-2 {
+	if err := json.Unmarshal([]byte(sh.ok("log events -o json --after "+all[1].Cursor)), &rest); err != nil ||
+		len(rest) != len(all)-2 {
 		t.Errorf("after the second of %d come %d, %v", len(all), len(rest), err)
 	}
 	for line, code := range map[string]int{
-		"log events --after 7-7": exitFailed, "log events --after x": exitFailed, "log events -O nope": exitFailed, "log events extra": exitUsage, "log events --follow -o yaml": exitUsage,
+		"log events --after 7-7":      exitFailed,
+		"log events --after x":        exitFailed,
+		"log events -O nope":          exitFailed,
+		"log events extra":            exitUsage,
+		"log events --follow -o yaml": exitUsage,
 	} {
 		if _, errs, got := sh.run(line); got != code {
 			t.Errorf("muster %s: %d, %s", line, got, errs)

@@ -17,9 +17,12 @@ var examples string
 // sampleOf returns an example value for an argument.
 func sampleOf(word string) string {
 	samples := map[string]string{
-		"APPLICATION": "web", "CHANNEL": "ops", "DIR": "./acme", "DISTRIBUTION": "debian", "ENVIRONMENT": "Prod", "FILE": "site", "FLAVOR": "debian", "GROUP": "users", "HANDLER": "moved",
-		"HOST": "web1", "HOSTGROUP": "frontends", "ID": "4F1A", "JOB": "nightly", "KEY": "port", "NAME": "anna", "NEW-NAME": "another", "NUMBER": "7", "ORCHESTRATION": "roll",
-		"ORGANIZATION": "acme", "PACKAGE": "nginx", "PARAMETER": "Port", "PATH": "./site.ftl", "PIPELINE": "release", "PLATFORM": "cloud", "SERVICE": "nginx", "USER": "anna", "WEBHOOK": "chat",
+		"APPLICATION": "web", "CHANNEL": "ops", "DIR": "./acme", "DISTRIBUTION": "debian", "ENVIRONMENT": "Prod",
+		"FILE": "site", "FLAVOR": "debian", "GROUP": "users", "HANDLER": "moved",
+		"HOST": "web1", "HOSTGROUP": "frontends", "ID": "4F1A", "JOB": "nightly", "KEY": "port", "NAME": "anna",
+		"NEW-NAME": "another", "NUMBER": "7", "ORCHESTRATION": "roll",
+		"ORGANIZATION": "acme", "PACKAGE": "nginx", "PARAMETER": "Port", "PATH": "./site.ftl", "PIPELINE": "release",
+		"PLATFORM": "cloud", "SERVICE": "nginx", "USER": "anna", "WEBHOOK": "chat",
 	}
 	if sample, ok := samples[word]; ok {
 		return sample

@@ -50,7 +50,10 @@ func failedError(failed int, what string) error {
 }
 
 func timeoutError(after time.Duration, progress string) error {
-	return &statusError{status: exitWaitOver, err: fmt.Errorf("not done after %s; the work continues: see %s, or give --timeout", after, progress)}
+	return &statusError{
+		status: exitWaitOver,
+		err:    fmt.Errorf("not done after %s; the work continues: see %s, or give --timeout", after, progress),
+	}
 }
 
 // exitStatus returns the exit status for the error of a command.

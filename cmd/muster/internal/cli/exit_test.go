@@ -9,7 +9,10 @@ import (
 
 func TestStatusWithoutLeaderSaysWhatToDo(t *testing.T) {
 	t.Parallel()
-	st := spec.ClusterStatus{Members: []spec.ClusterMember{{Name: "n1", Voter: true}, {Name: "n2", Voter: true, State: "unreachable"}}}
+	st := spec.ClusterStatus{Members: []spec.ClusterMember{
+		{Name: "n1", Voter: true},
+		{Name: "n2", Voter: true, State: "unreachable"},
+	}}
 	if err := health(st); err == nil || !strings.Contains(err.Error(), "--join") {
 		t.Errorf("with a member that does not answer: %v", err)
 	}

@@ -14,8 +14,8 @@ import (
 	"github.com/muster-hq/muster/fsm/model"
 )
 
-// expectation names the hosts that must have their description when --wait ends. A command that is repeated writes nothing, so its
-// own changes do not tell.
+// expectation names the hosts that must have their description when --wait ends. A command that is repeated writes
+// nothing, so its own changes do not tell.
 type expectation struct {
 	org       string
 	selector  string // "" for all hosts
@@ -27,11 +27,14 @@ type expectation struct {
 // expectDescription makes --wait check the hosts below the object of a write.
 func (s *session) expectDescription(op client.Op) {
 	p := op.Params
-	s.expected = &expectation{org: p["org"], concerns: func(h model.HostSummary) bool {
-		is := func(param, name string) bool { return p[param] == "" || p[param] == name }
-		return is("env", h.Environment) && is("host", h.Name) && is("plat", h.Platform) && is("dist", h.Distribution) &&
-			(p["app"] == "" || slices.Contains(h.Applications, p["app"]))
-	}}
+	s.expected = &expectation{
+		org: p["org"],
+		concerns: func(h model.HostSummary) bool {
+			is := func(param, name string) bool { return p[param] == "" || p[param] == name }
+			return is("env", h.Environment) && is("host", h.Name) && is("plat", h.Platform) && is("dist", h.Distribution) &&
+				(p["app"] == "" || slices.Contains(h.Applications, p["app"]))
+		},
+	}
 	if p["hg"] != "" {
 		s.expected.selector = model.Term("hostgroup", p["hg"])
 	}
@@ -40,11 +43,17 @@ func (s *session) expectDescription(op client.Op) {
 	}
 }
 
-// updateAndExpect sends an update. If that changes nothing, --wait checks the hosts, since the same update may have failed before.
+// updateAndExpect sends an update. If that changes nothing, --wait checks the hosts, since the same update may have
+// failed before.
 func (n noun) updateAndExpect(s *session, op client.Op) error {
 	shown := func() string {
 		var doc []byte
-		show := client.Op{Name: strings.TrimSuffix(op.Name, "update") + "show", Level: op.Level, Params: op.Params, Query: url.Values{"obfuscate": {"true"}}}
+		show := client.Op{
+			Name:   strings.TrimSuffix(op.Name, "update") + "show",
+			Level:  op.Level,
+			Params: op.Params,
+			Query:  url.Values{"obfuscate": {"true"}},
+		}
 		_ = s.cl.Call(s.ctx, show, &doc) // the update reports it
 		return regexp.MustCompile(`"version":\d+`).ReplaceAllString(string(doc), "")
 	}
@@ -79,7 +88,11 @@ func (s *session) waitForExpected() error {
 
 // expectedHosts returns the hosts of a selector.
 func (s *session) expectedHosts(ctx context.Context, selector string) (hosts []model.HostSummary, err error) {
-	op := client.Op{Name: "fleet.hosts.list", Params: map[string]string{"org": s.expected.org}, Query: url.Values{"q": {selector}, "limit": {fleetPage}, "sort": {"name"}}}
+	op := client.Op{
+		Name:   "fleet.hosts.list",
+		Params: map[string]string{"org": s.expected.org},
+		Query:  url.Values{"q": {selector}, "limit": {fleetPage}, "sort": {"name"}},
+	}
 	for {
 		var page spec.HostList
 		if err := s.cl.Call(ctx, op, &page); err != nil {
@@ -130,14 +143,21 @@ func (s *session) checkExpected(ctx context.Context, inRoles map[string]bool) (d
 		s.note("warning: offline, so known only from their last report: %s", someHosts(offline))
 	}
 	if behind != nil {
-		return true, &statusError{status: exitTasksFailed, err: fmt.Errorf("not all hosts have their description: %s; see muster host show", someHosts(behind))}
+		return true, &statusError{
+			status: exitTasksFailed,
+			err:    fmt.Errorf("not all hosts have their description: %s; see muster host show", someHosts(behind)),
+		}
 	}
 	return true, nil
 }
 
 // checkNotStopped returns an error if one of the hosts, given by id, waits for a rollout that has stopped.
 func (s *session) checkNotStopped(ctx context.Context, hosts map[string]bool) error {
-	op := client.Op{Name: "rollouts.list", Params: map[string]string{"org": s.expected.org}, Query: url.Values{"state": {string(model.RolloutStopped)}}}
+	op := client.Op{
+		Name:   "rollouts.list",
+		Params: map[string]string{"org": s.expected.org},
+		Query:  url.Values{"state": {string(model.RolloutStopped)}},
+	}
 	stopped, err := client.List[model.Rollout](ctx, s.cl, op)
 	if err != nil {
 		return err
@@ -147,9 +167,14 @@ func (s *session) checkNotStopped(ctx context.Context, hosts map[string]bool) er
 		if err != nil {
 			return err
 		}
-		if slices.ContainsFunc(in, func(h model.RolloutHost) bool { return h.State == model.RolloutPending && hosts[h.UUID] }) {
+		if slices.ContainsFunc(in, func(h model.RolloutHost) bool {
+			return h.State == model.RolloutPending && hosts[h.UUID]
+		}) {
 			s.noteNextSteps(ro)
-			return &statusError{status: exitTasksFailed, err: fmt.Errorf("hosts wait for rollout %s: %s", ro.ID, progressText(ro))}
+			return &statusError{
+				status: exitTasksFailed,
+				err:    fmt.Errorf("hosts wait for rollout %s: %s", ro.ID, progressText(ro)),
+			}
 		}
 	}
 	return nil

@@ -42,9 +42,20 @@ func (n noun) extend(c *command) {
 		c.sub[create].flags = plain(func(f *pflag.FlagSet) {
 			f.Bool("populate", false, "create an environment, a platform, a distribution and an application, too")
 		})
-		c.sub = append(c.sub, organizationExport(), organizationImport(), organizationKey(), searchCommand(), typeCommand("quota"),
-			command{use: "metrics " + name, short: "Print the gauges that Prometheus can scrape for an organization", route: "metrics.show", raw: true},
-			command{use: "reset-access " + name, short: "Create a new secret key for agents and boot media", route: "access.set", columns: columns("ACCESS KEY", "accessKey", "SECRET KEY", "secretKey")})
+		c.sub = append(c.sub, organizationExport(), organizationImport(),
+			organizationKey(), searchCommand(), typeCommand("quota"),
+			command{
+				use:   "metrics " + name,
+				short: "Print the gauges that Prometheus can scrape for an organization",
+				route: "metrics.show",
+				raw:   true,
+			},
+			command{
+				use:     "reset-access " + name,
+				short:   "Create a new secret key for agents and boot media",
+				route:   "access.set",
+				columns: columns("ACCESS KEY", "accessKey", "SECRET KEY", "secretKey"),
+			})
 		c.sub = append(c.sub, tenantCommands()...)
 	case "hostgroup":
 		c.use = "group"
@@ -56,15 +67,27 @@ func (n noun) extend(c *command) {
 		c.sub = append(c.sub, treeCommand(), collectionCommand(), libraryCommand())
 	case "platform":
 		c.sub[create].flags = plain(func(f *pflag.FlagSet) {
-			f.String("driver", "", "libvirt, agent (libvirt through the agent of a host), ec2, pxe, free, program.NAME, or the full name of a driver's class; implies --default")
+			f.String("driver", "", "libvirt, agent (libvirt through the agent of a host), ec2, pxe, free, program.NAME, "+
+				"or the full name of a driver's class; implies --default")
 			settingFlag(f)
 			f.Bool("default", false, "add the files, parameters and settings that the driver needs")
 			f.Bool("test", false, "check the settings with the driver")
 		})
 		c.sub = append(c.sub,
-			command{use: "images " + name, short: "List the images that a platform has", route: "platforms.images.show", list: true, columns: columns("ID", "id", "NAME", "name", "BYTES", "size", "OVERLAYS", "overlays")},
-			command{use: "image-parameters " + name, short: "List the parameters for creating an image", route: "platforms.driver.image_parameters.show", list: true,
-				columns: columns("KEY", "key", "NAME", "name", "DEFAULT", "value")})
+			command{
+				use:     "images " + name,
+				short:   "List the images that a platform has",
+				route:   "platforms.images.show",
+				list:    true,
+				columns: columns("ID", "id", "NAME", "name", "BYTES", "size", "OVERLAYS", "overlays"),
+			},
+			command{
+				use:     "image-parameters " + name,
+				short:   "List the parameters for creating an image",
+				route:   "platforms.driver.image_parameters.show",
+				list:    true,
+				columns: columns("KEY", "key", "NAME", "name", "DEFAULT", "value"),
+			})
 		addDHCPFlag(&c.sub[slices.IndexFunc(c.sub, func(sub command) bool { return sub.name() == "show" })])
 		c.sub = append(c.sub, platformCommands(name)...)
 	case "distribution":
@@ -82,8 +105,24 @@ func (n noun) extend(c *command) {
 		c.sub = slices.Concat(c.sub, hostCommands(), hostActions(), patchCommands(), fleetHostCommands(), pendingCommands())
 	case "file":
 		c.in = []string{"plat", "dist"}
-		c.sub = append(c.sub, command{use: "upload FILE PATH", short: "Upload a file's template (- reads standard input)", route: "files.content.set", level: n.level, extra: 1, send: upload, waits: waitsForAll},
-			command{use: "download FILE PATH", short: "Write a file's template to a path (- writes standard output)", route: "files.content.show", level: n.level, extra: 1, raw: true, send: download})
+		c.sub = append(c.sub, command{
+			use:   "upload FILE PATH",
+			short: "Upload a file's template (- reads standard input)",
+			route: "files.content.set",
+			level: n.level,
+			extra: 1,
+			send:  upload,
+			waits: waitsForAll,
+		},
+			command{
+				use:   "download FILE PATH",
+				short: "Write a file's template to a path (- writes standard output)",
+				route: "files.content.show",
+				level: n.level,
+				extra: 1,
+				raw:   true,
+				send:  download,
+			})
 	case "parameter":
 		c.in = []string{"plat", "dist"}
 	case "setting":
@@ -93,32 +132,62 @@ func (n noun) extend(c *command) {
 		c.flags = noEnvironmentFlag
 		c.sub = append(groupCommands(n), c.sub[0], c.sub[1], typeCommand("invitation", "environment", "host"))
 	case "applicationkey":
-		c.sub = append(c.sub, command{use: "reset " + name, short: "Make a new token", route: "applicationkeys.reset", columns: cols})
+		c.sub = append(c.sub, command{
+			use:     "reset " + name,
+			short:   "Make a new token",
+			route:   "applicationkeys.reset",
+			columns: cols,
+		})
 	case "webhook":
 		c.sub = append(c.sub, deliveries(n, "List what was sent to a webhook, with its responses, newest first"),
-			command{use: "run " + name, short: "Call a webhook now, and show the status and properties of its response", route: "webhooks.run", columns: columns("STATUS", "returnCode", "PROPERTIES", "properties"),
-				long: "Calls the webhook's address with its method, body, headers and parameters, signed like a delivery of events, from the node\n" +
-					"that is called. After a timeout, 429, 502, 503 or 504 it tries again up to twice. Each attempt is listed as a delivery.",
-				example: "  muster notification webhook run chat -O acme\n  muster notification webhook run deploy -O acme -o jsonpath='{.properties[0].value}'"})
+			command{
+				use:     "run " + name,
+				short:   "Call a webhook now, and show the status and properties of its response",
+				route:   "webhooks.run",
+				columns: columns("STATUS", "returnCode", "PROPERTIES", "properties"),
+				long: "Calls the webhook's address with its method, body, headers and parameters, signed like a delivery of " +
+					"events, from the node\n" +
+					"that is called. After a timeout, 429, 502, 503 or 504 it tries again up to twice. " +
+					"Each attempt is listed as a delivery.",
+				example: "  muster notification webhook run chat -O acme\n  muster notification webhook run deploy -O acme -o " +
+					"jsonpath='{.properties[0].value}'",
+			})
 	case "notification":
-		c.sub = append(c.sub, typeCommand("webhook"), deliveries(n, "List what was sent to a channel, with the results, newest first"),
-			command{use: "test " + name, short: "Send a test message to a channel, and enable one that was disabled", route: "notifications.run",
-				long: "The leader sends it within seconds; muster notification deliveries shows the result."})
+		c.sub = append(c.sub, typeCommand("webhook"),
+			deliveries(n, "List what was sent to a channel, with the results, newest first"),
+			command{
+				use:   "test " + name,
+				short: "Send a test message to a channel, and enable one that was disabled",
+				route: "notifications.run",
+				long:  "The leader sends it within seconds; muster notification deliveries shows the result.",
+			})
 	case "job":
 		update := slices.IndexFunc(c.sub, func(sub command) bool { return sub.name() == "update" })
 		c.sub[create].flags, c.sub[update].flags = plain(jobFlags), plain(jobFlags)
 		c.sub = append(c.sub, jobCommands()...)
 	case "machine":
 		c.use = "operation"
-		c.sub = append(c.sub, command{use: "delete " + name, short: "Stop trying to destroy a machine; it may continue to exist", route: "machines.delete"},
+		c.sub = append(c.sub, command{
+			use:   "delete " + name,
+			short: "Stop trying to destroy a machine; it may continue to exist",
+			route: "machines.delete",
+		},
 			command{use: "retry " + name, short: "Retry immediately", route: "machines.retry"})
 	case "orchestration", "pipeline":
 		c.sub = append(c.sub, n.runCommands()...)
 	case "invitation":
-		c.sub = append(c.sub, command{use: "confirm " + name, short: "Add a user to the groups, whose account is newer than the invitation", route: "invitations.confirm"})
+		c.sub = append(c.sub, command{
+			use:   "confirm " + name,
+			short: "Add a user to the groups, whose account is newer than the invitation",
+			route: "invitations.confirm",
+		})
 	case "quota":
-		c.sub = append(c.sub, command{use: "mine", short: "Show the quota of your organization", flags: func(f *pflag.FlagSet) { pathFlag(f, "org") },
-			run: command{route: "quota.show", columns: cols}.call})
+		c.sub = append(c.sub, command{
+			use:   "mine",
+			short: "Show the quota of your organization",
+			flags: func(f *pflag.FlagSet) { pathFlag(f, "org") },
+			run:   command{route: "quota.show", columns: cols}.call,
+		})
 	case "enroll-token":
 		c.sub = append(c.sub, enrollTokenCreate())
 	case "change":
@@ -134,23 +203,30 @@ func groupCommands(n noun) []command {
 		Username string `json:"username"`
 	}
 	change := func(verb, short string, changed func(users []member, user member) ([]member, error)) command {
-		return command{use: verb + " GROUP USER", short: short, route: "groups.update", level: n.level, extra: 1, send: func(s *session, op client.Op) error {
-			show := client.Op{Name: "groups.show"}
-			if err := n.fill(s, &show, s.args[:1]); err != nil {
-				return err
-			}
-			type group struct {
-				Users []member `json:"users"`
-			}
-			err := client.Modify(s.ctx, s.cl, show, op, func(old group) (any, error) {
-				users, err := changed(old.Users, member{s.args[1]})
-				return group{append([]member{}, users...)}, err
-			})
-			if err != nil || verb != "add" || s.on("dry-run") {
-				return err
-			}
-			return noteInvited(s, show, s.args[1])
-		}}
+		return command{
+			use:   verb + " GROUP USER",
+			short: short,
+			route: "groups.update",
+			level: n.level,
+			extra: 1,
+			send: func(s *session, op client.Op) error {
+				show := client.Op{Name: "groups.show"}
+				if err := n.fill(s, &show, s.args[:1]); err != nil {
+					return err
+				}
+				type group struct {
+					Users []member `json:"users"`
+				}
+				err := client.Modify(s.ctx, s.cl, show, op, func(old group) (any, error) {
+					users, err := changed(old.Users, member{s.args[1]})
+					return group{append([]member{}, users...)}, err
+				})
+				if err != nil || verb != "add" || s.on("dry-run") {
+					return err
+				}
+				return noteInvited(s, show, s.args[1])
+			},
+		}
 	}
 	return []command{
 		change("add", "Add a user to a group", func(users []member, user member) ([]member, error) {
@@ -165,7 +241,13 @@ func groupCommands(n noun) []command {
 			}
 			return slices.DeleteFunc(users, func(u member) bool { return u == user }), nil
 		}),
-		{use: "tree", short: "Show the groups of all levels that have members", route: "groups.tree.show", level: n.level, send: groupTree},
+		{
+			use:   "tree",
+			short: "Show the groups of all levels that have members",
+			route: "groups.tree.show",
+			level: n.level,
+			send:  groupTree,
+		},
 	}
 }
 
@@ -176,7 +258,8 @@ func noteInvited(s *session, show client.Op, name string) error {
 		return err
 	}
 	if slices.ContainsFunc(now.Users, func(u model.User) bool { return u.Username == name && u.Invited }) {
-		s.note("%s is invited, and has to accept with: muster account accept %s. Check the spelling: nobody can tell you whether there is such a user.", name, now.Organization)
+		s.note("%s is invited, and has to accept with: muster account accept %s. Check the spelling: "+
+			"nobody can tell you whether there is such a user.", name, now.Organization)
 	}
 	return nil
 }
@@ -191,7 +274,12 @@ func userCommands(n noun) []command {
 		return readSecret(s.text("new-password-file"))
 	}
 	return append([]command{
-		{use: "create NAME", short: "Create a user", route: "users.create", extra: 1, columns: n.Command.Columns,
+		{
+			use:     "create NAME",
+			short:   "Create a user",
+			route:   "users.create",
+			extra:   1,
+			columns: n.Command.Columns,
 			flags: func(f *pflag.FlagSet) {
 				password(f)
 				f.String("fullname", "", "the person's name")
@@ -200,21 +288,49 @@ func userCommands(n noun) []command {
 			},
 			request: func(s *session, op *client.Op) error {
 				secret, err := read(s)
-				op.Body = map[string]any{"username": s.args[0], "password": secret, "fullname": s.text("fullname"), "email": s.text("email"), "admin": s.on("admin")}
+				op.Body = map[string]any{
+					"username": s.args[0],
+					"password": secret,
+					"fullname": s.text("fullname"),
+					"email":    s.text("email"),
+					"admin":    s.on("admin"),
+				}
 				return err
-			}},
-		{use: "password NAME", short: "Set a user's password", route: "users.password", flags: password, request: func(s *session, op *client.Op) error {
-			secret, err := read(s)
-			if err != nil {
-				return err
-			}
-			op.Body = map[string]string{"password": secret}
-			return confirmPassword(s, op)
-		}},
-		{use: "sessions NAME", short: "List a user's sessions", route: "users.sessions.list", columns: sessionColumns(), list: true},
+			},
+		},
+		{
+			use:   "password NAME",
+			short: "Set a user's password",
+			route: "users.password",
+			flags: password,
+			request: func(s *session, op *client.Op) error {
+				secret, err := read(s)
+				if err != nil {
+					return err
+				}
+				op.Body = map[string]string{"password": secret}
+				return confirmPassword(s, op)
+			},
+		},
+		{
+			use:     "sessions NAME",
+			short:   "List a user's sessions",
+			route:   "users.sessions.list",
+			columns: sessionColumns(),
+			list:    true,
+		},
 		{use: "logout NAME", short: "End all sessions of a user", route: "users.sessions.delete"},
-		{use: "reset-codes NAME", short: "Turn off a user's one-time codes, if the user has lost the device", route: "users.totp.delete", request: confirmPassword},
-		{use: "link NAME", short: "Link a login at an OpenID provider to a user", route: "users.identities.create", columns: identityColumns(),
+		{
+			use:     "reset-codes NAME",
+			short:   "Turn off a user's one-time codes, if the user has lost the device",
+			route:   "users.totp.delete",
+			request: confirmPassword,
+		},
+		{
+			use:     "link NAME",
+			short:   "Link a login at an OpenID provider to a user",
+			route:   "users.identities.create",
+			columns: identityColumns(),
 			flags: func(f *pflag.FlagSet) {
 				f.String("issuer", "", "issuer of the provider")
 				f.String("subject", "", "subject at the provider, which is not a name or mail address")
@@ -225,14 +341,27 @@ func userCommands(n noun) []command {
 					return usagef("give --issuer and --subject, as the provider's tokens have them (iss and sub)")
 				}
 				return confirmPassword(s, op)
-			}},
-		{use: "identities NAME", short: "List the logins at OpenID providers that a user has", route: "users.identities.list", columns: identityColumns(), list: true},
-		{use: "unlink NAME ID", short: "Remove a login at an OpenID provider from a user; ends the user's sessions", route: "users.identities.delete", request: confirmPassword},
+			},
+		},
+		{
+			use:     "identities NAME",
+			short:   "List the logins at OpenID providers that a user has",
+			route:   "users.identities.list",
+			columns: identityColumns(),
+			list:    true,
+		},
+		{
+			use:     "unlink NAME ID",
+			short:   "Remove a login at an OpenID provider from a user; ends the user's sessions",
+			route:   "users.identities.delete",
+			request: confirmPassword,
+		},
 	}, []command{}...)
 }
 
 func sessionColumns() []model.Column {
-	return columns("ID", "uuid", "KIND", "kind", "FROM", "address", "BEGAN", "created", "ENDS", "expires", "WHAT", "description")
+	return columns("ID", "uuid", "KIND", "kind", "FROM", "address", "BEGAN",
+		"created", "ENDS", "expires", "WHAT", "description")
 }
 
 func identityColumns() []model.Column {

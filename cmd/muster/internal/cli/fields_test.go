@@ -14,14 +14,17 @@ import (
 	"github.com/muster-hq/muster/fsm/model/ordered"
 )
 
-// fieldsWithoutEffect returns the fields that may be ignored silently, with the reason. A key is the end of a field's path.
+// fieldsWithoutEffect returns the fields that may be ignored silently, with the reason. A key is the end of a field's
+// path.
 func fieldsWithoutEffect() map[string]string {
 	const exported = "every exported document has it, with the value of another server"
 	return map[string]string{
-		".uuid": exported, ".organization": exported, ".canonicalName": exported, ".driver.name": exported, ".driver.description": exported,
+		".uuid": exported, ".organization": exported, ".canonicalName": exported,
+		".driver.name": exported, ".driver.description": exported,
 		".settings.generated": exported, ".settings.problem": exported,
 		".position": "only the order counts", ".orderedHostGroup.hostGroup": "a reference, of which the name counts",
-		".orderedHostGroups.hostGroup": "a reference, of which the name counts", ".stages.pipeline": exported, ".steps.stage": exported,
+		".orderedHostGroups.hostGroup": "a reference, of which the name counts",
+		".stages.pipeline":             exported, ".steps.stage": exported,
 		".template.parameters": "ComodIT's exports have it, and the reference says that it has no meaning",
 	}
 }
@@ -49,7 +52,8 @@ func leavesOf(t reflect.Type, above []string, readOnly bool) (all []leaf) {
 			typ = typ.Elem()
 		}
 		switch {
-		case fieldsWithoutEffect()["."+name] != "" || (len(above) > 0 && fieldsWithoutEffect()["."+above[len(above)-1]+"."+name] != ""):
+		case fieldsWithoutEffect()["."+name] != "" ||
+			(len(above) > 0 && fieldsWithoutEffect()["."+above[len(above)-1]+"."+name] != ""):
 			continue
 		case typ.Kind() == reflect.Struct:
 			all = append(all, leavesOf(typ, l.path, l.readOnly)...)
@@ -73,8 +77,8 @@ func leavesOf(t reflect.Type, above []string, readOnly bool) (all []leaf) {
 	return all
 }
 
-// at returns the object that has the field at a path, and creates missing ones. Of lists it takes the first item; without one it
-// returns nil.
+// at returns the object that has the field at a path, and creates missing ones. Of lists it takes the first item;
+// without one it returns nil.
 func at(doc map[string]any, path []string) map[string]any {
 	for _, name := range path[:len(path)-1] {
 		switch v := doc[name].(type) {
@@ -105,11 +109,14 @@ repositories: [{name: r, location: "http://example.org/debian stable main"}]
 resources: [{collection: links, name: l, attributes: {path: /l, target: /d}}]
 compatibility: [{type: debian, version: "12"}]`))
 	for _, line := range []string{
-		"parameter create P --key p --platform cloud", "setting set k v --distribution os", "setting set k v --host web2 -E Dev",
-		"setting set k v --host web2 --distribution os -E Dev", "host role create s -f " + sh.file("s.yaml", "{q: 'label.a:b', settings: [{key: k, value: v}]}"),
+		"parameter create P --key p --platform cloud", "setting set k v --distribution os",
+		"setting set k v --host web2 -E Dev",
+		"setting set k v --host web2 --distribution os -E Dev",
+		"host role create s -f " + sh.file("s.yaml", "{q: 'label.a:b', settings: [{key: k, value: v}]}"),
 		"job create j --action reapply -q app:web",
 		"host application configure web2 web -E Dev -f " + sh.file("c.yaml", "services: [{name: nginx}]"),
-		"notification webhook update hook -f " + sh.file("h.yaml", "{headers: [{name: A}], parameters: [{name: b}], properties: [{name: c, jsonPath: $.c}]}"),
+		"notification webhook update hook -f " +
+			sh.file("h.yaml", "{headers: [{name: A}], parameters: [{name: b}], properties: [{name: c, jsonPath: $.c}]}"),
 		"rollout pipeline create p -f " + sh.file("p.yaml", "stages: [{name: s, steps: [{name: t, webhook: hook}]}]"),
 		"notification update chat -f " + sh.file("n.yaml", "notifiableViews: [{actionType: a}]"),
 	} {
@@ -118,8 +125,8 @@ compatibility: [{type: debian, version: "12"}]`))
 	return sh
 }
 
-// TestEveryFieldHasAnEffect changes each field of each type, in a folder and by an update. The change must be stored, or cause a
-// warning or an error. An unknown field beside it must be refused.
+// TestEveryFieldHasAnEffect changes each field of each type, in a folder and by an update. The change must be stored,
+// or cause a warning or an error. An unknown field beside it must be refused.
 func TestEveryFieldHasAnEffect(t *testing.T) {
 	if testing.Short() {
 		t.Skip("-short: it writes every field")
@@ -128,7 +135,12 @@ func TestEveryFieldHasAnEffect(t *testing.T) {
 	p := &fieldProbe{t: t}
 	sh := newShell(t).fill().fillLists()
 	var err error
-	p.cl, err = client.New(client.Config{URL: sh.env["MUSTER_API"], User: "admin", Password: "correct horse", Warn: func([]string) { p.warned = true }})
+	p.cl, err = client.New(client.Config{
+		URL:      sh.env["MUSTER_API"],
+		User:     "admin",
+		Password: "correct horse",
+		Warn:     func([]string) { p.warned = true },
+	})
 	for _, tree := range []**folder.Tree{&p.local, &p.server} {
 		if err == nil {
 			*tree, err = folder.Fetch(t.Context(), p.cl, "acme", folder.FetchOptions{Secrets: true})
@@ -138,7 +150,9 @@ func TestEveryFieldHasAnEffect(t *testing.T) {
 		t.Fatal(err)
 	}
 	for _, typ := range slices.Backward(model.Types()) { // a change may break the objects that come later
-		i := slices.IndexFunc(p.local.Objects, func(o *folder.Object) bool { return o.Type.Name == typ.Name && !strings.HasSuffix(o.Path(), "web1") })
+		i := slices.IndexFunc(p.local.Objects, func(o *folder.Object) bool {
+			return o.Type.Name == typ.Name && !strings.HasSuffix(o.Path(), "web1")
+		})
 		if i >= 0 {
 			p.tryFields(p.local.Objects[i])
 		} else if !typ.Local {
@@ -169,7 +183,8 @@ func (p *fieldProbe) tryFields(o *folder.Object) {
 				p.t.Errorf("%s: its list is empty: add an item to fillLists", name)
 				continue
 			}
-			if (len(l.path) == 1 && last == o.Type.NameField) || string(model.ToJSON(item[last])) == string(model.ToJSON(value)) {
+			if (len(l.path) == 1 && last == o.Type.NameField) ||
+				string(model.ToJSON(item[last])) == string(model.ToJSON(value)) {
 				continue
 			}
 			p.tried++
@@ -199,7 +214,11 @@ func (p *fieldProbe) folderNotices(o *folder.Object) bool {
 
 // updateNotices sends the field of the document in which the path begins.
 func (p *fieldProbe) updateNotices(o *folder.Object, doc map[string]any, path []string, value any) bool {
-	op := client.Op{Name: o.Type.Route + ".update", Params: map[string]string{"org": "acme"}, Body: map[string]any{path[0]: doc[path[0]]}}
+	op := client.Op{
+		Name:   o.Type.Route + ".update",
+		Params: map[string]string{"org": "acme"},
+		Body:   map[string]any{path[0]: doc[path[0]]},
+	}
 	if o.Type.Single {
 		op.Name = o.Type.Route + ".set"
 		op.Body = doc
@@ -211,7 +230,8 @@ func (p *fieldProbe) updateNotices(o *folder.Object, doc map[string]any, path []
 	var raw json.RawMessage
 	p.warned = false
 	err := p.cl.Call(p.t.Context(), op, &raw)
-	if _, stored := errors.AsType[*client.StoredError](err); !stored && err != nil && model.CodeOf(err) != model.Invalid && model.CodeOf(err) != model.Conflict {
+	if _, stored := errors.AsType[*client.StoredError](err); !stored && err != nil &&
+		model.CodeOf(err) != model.Invalid && model.CodeOf(err) != model.Conflict {
 		p.t.Fatalf("%s: %v", op.Name, err)
 	}
 	if err != nil || p.warned {

@@ -38,10 +38,14 @@ func TestTreeSurvivesCloneExportImportAndApply(t *testing.T) {
 	sh := newShell(t).seed()
 	sh.ok("application create -f " + sh.file("site.yaml", "name: site\ntrees: [{name: t, path: /srv/site}]\n"))
 	source := sh.folder("source", fstest.MapFS{
-		"bin/run": {Data: []byte("#!/bin/sh\n"), Mode: 0o755}, "empty": {Mode: os.ModeDir}, "logo": {Data: []byte("\x00\xff")}, "a.json": {Data: []byte("one\n")},
+		"bin/run": {Data: []byte("#!/bin/sh\n"), Mode: 0o755},
+		"empty":   {Mode: os.ModeDir},
+		"logo":    {Data: []byte("\x00\xff")},
+		"a.json":  {Data: []byte("one\n")},
 	})
 	sh.ok("application tree upload t " + source + " --application site")
-	if _, errs, code := sh.run("application tree upload t " + sh.file("bad.tar", "no archive") + " --application site"); code == exitDone || !strings.Contains(errs, "not a complete tar") {
+	if _, errs, code := sh.run("application tree upload t " + sh.file("bad.tar", "no archive") +
+		" --application site"); code == exitDone || !strings.Contains(errs, "not a complete tar") {
 		t.Errorf("upload of a string: %d %s", code, errs)
 	}
 	dir := filepath.Join(sh.dir, "export")
@@ -91,7 +95,8 @@ func importAndExportFiles(t *testing.T, n int) {
 	sh.ok("organization import " + file + " --name copy")
 	sh.ok("diff " + dir + " -O copy --detailed-exitcode")
 	sh.ok("file update f77 --application many -O copy -f " + sh.file("mode.json", `{"mode":"600"}`))
-	if got := sh.ok("log audit -O copy -o json"); !strings.Contains(got, "document.files[f77].mode") || strings.Contains(got, "f78") {
+	if got := sh.ok("log audit -O copy -o json"); !strings.Contains(got, "document.files[f77].mode") ||
+		strings.Contains(got, "f78") {
 		t.Errorf("the audit log does not name the one changed file: %.2000s", got)
 	}
 	sh.ok("organization delete copy")

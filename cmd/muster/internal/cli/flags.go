@@ -72,8 +72,8 @@ func (s *session) eachGiven(visit func(f *pflag.Flag)) {
 	})
 }
 
-// checkInput refuses a command line of which a part would be dropped: a second value of a flag, or an empty value. That usually comes
-// from a variable that is not set, and would widen a write.
+// checkInput refuses a command line of which a part would be dropped: a second value of a flag, or an empty value. That
+// usually comes from a variable that is not set, and would widen a write.
 func (s *session) checkInput() (err error) {
 	s.eachGiven(func(f *pflag.Flag) {
 		v, ok := f.Value.(*watchedValue)
@@ -102,7 +102,9 @@ func (s *session) checkInput() (err error) {
 func (s *session) checkFlag(f *pflag.Flag, v *watchedValue) error {
 	_, removes := f.Annotations[flagMayBeEmpty]
 	removes = removes && (s.cmd.Name() != "create" || f.Name == "description")
-	empty := len(v.given) == 0 || slices.ContainsFunc(v.given, func(text string) bool { return strings.TrimSpace(text) == "" })
+	empty := len(v.given) == 0 || slices.ContainsFunc(v.given, func(text string) bool {
+		return strings.TrimSpace(text) == ""
+	})
 	switch {
 	case len(v.given) > 1 && !isRepeatable(v.Value):
 		return usagef("--%s is given more than once, and takes one value: give it once", f.Name)
@@ -126,7 +128,8 @@ func (s *session) peek(flag string) string {
 	return s.text(flag)
 }
 
-// noteUnusedFlags warns of each flag that the command has not read. --yes is exempt: scripts give it in case there is a question.
+// noteUnusedFlags warns of each flag that the command has not read. --yes is exempt: scripts give it in case there is a
+// question.
 func (s *session) noteUnusedFlags() {
 	s.eachGiven(func(f *pflag.Flag) {
 		if v, ok := f.Value.(*watchedValue); ok && !v.read.Load() && f.Name != "yes" {

@@ -18,22 +18,26 @@ import (
 	"github.com/muster-hq/muster/api/spec"
 )
 
-// flagsThatNeedData returns the flags whose effect does not show on the canned responses of a flagProbe, with the reason. A key is a
-// flag, or a command and a flag.
+// flagsThatNeedData returns the flags whose effect does not show on the canned responses of a flagProbe, with the
+// reason. A key is a flag, or a command and a flag.
 func flagsThatNeedData() map[string]string {
 	const connection = "all commands read it in one place: TestCredentialsThatWouldBeIgnoredAreRefused"
 	const responses = "it needs a run with responses"
 	return map[string]string{
 		"api": connection, "user": connection, "password-file": connection, "appkey-file": connection, "server": connection,
 		"help": "cobra handles it", "yes": "it answers a question, if there is one",
-		"no-environment": "it needs a default environment: TestEnvironmentOfAVariableCounts", "setting set --json": "1 is JSON without it, too",
+		"no-environment":            "it needs a default environment: TestEnvironmentOfAVariableCounts",
+		"setting set --json":        "1 is JSON without it, too",
 		"host session play --speed": "it needs a recording and a terminal",
-		"login --code":              "it is sent in a header", "login --context": "it names the login in a file", "export --force": "it needs an earlier export: TestFolderRoundTrip",
+		"login --code":              "it is sent in a header", "login --context": "it names the login in a file",
+		"export --force":      "it needs an earlier export: TestFolderRoundTrip",
 		"apply --force":       "it needs a site: TestBrokenTemplateOfASiteStopsAtTheCanaryUntilItIsCorrected",
 		"init --organization": "it is written to a file: TestNewSiteAndExampleApplyAsTheyAre",
 		"export --site":       "it needs an organization: TestExportedSiteHasEveryTypeAndDoesNotDiffer",
-		"full":                responses, "summary": responses, "inventory run --wait": responses, "inventory run --timeout": responses,
-		"inventory runs show --wait": responses, "inventory runs show --timeout": responses, "inventory runs show --output": responses,
+		"full":                responses, "summary": responses, "inventory run --wait": responses,
+		"inventory run --timeout":    responses,
+		"inventory runs show --wait": responses, "inventory runs show --timeout": responses,
+		"inventory runs show --output": responses,
 	}
 }
 
@@ -49,10 +53,12 @@ type flagProbe struct {
 	stop     context.CancelFunc
 }
 
-// ServeHTTP records a request without the parameters that its route does not have. It ends the command at the first unusual one.
+// ServeHTTP records a request without the parameters that its route does not have. It ends the command at the first
+// unusual one.
 func (p *flagProbe) ServeHTTP(w http.ResponseWriter, r *http.Request) {
 	body, _ := io.ReadAll(r.Body)
-	route, _, _, _ := p.match.Match(r.Method, strings.FieldsFunc(strings.TrimPrefix(r.URL.Path, "/api"), func(c rune) bool { return c == '/' }))
+	route, _, _, _ := p.match.Match(r.Method,
+		strings.FieldsFunc(strings.TrimPrefix(r.URL.Path, "/api"), func(c rune) bool { return c == '/' }))
 	query := r.URL.Query()
 	params := route.Params()
 	maps.DeleteFunc(query, func(name string, _ []string) bool {
@@ -124,7 +130,8 @@ func probeLines(root *cobra.Command, file string) (lines [][]string) {
 	covered := map[*cobra.Command]bool{}
 	for _, line := range slices.Compact(slices.Sorted(maps.Values(commandLines(file)))) {
 		args := strings.Fields(strings.TrimPrefix(line, "muster "))
-		if cmd, rest, err := root.Find(args); err == nil && cmd.Runnable() && cmd != root && (len(rest) == 0 || !cmd.HasSubCommands() || rest[0][0] == '-') {
+		if cmd, rest, err := root.Find(args); err == nil && cmd.Runnable() && cmd != root &&
+			(len(rest) == 0 || !cmd.HasSubCommands() || rest[0][0] == '-') {
 			covered[cmd] = true
 			lines = append(lines, args)
 		}
@@ -166,8 +173,8 @@ func sampleValues(f *pflag.Flag) (a, b string) {
 	return "a=1", "b=2"
 }
 
-// TestEveryFlagHasAnEffect gives each flag to each command. The requests or the output must differ from those without it, so a
-// warning or an error counts, too. The same holds for an empty value, and for the first of two values.
+// TestEveryFlagHasAnEffect gives each flag to each command. The requests or the output must differ from those without
+// it, so a warning or an error counts, too. The same holds for an empty value, and for the first of two values.
 func TestEveryFlagHasAnEffect(t *testing.T) {
 	if testing.Short() {
 		t.Skip("-short: it runs every command with every flag")
@@ -177,8 +184,14 @@ func TestEveryFlagHasAnEffect(t *testing.T) {
 	server := httptest.NewServer(p)
 	t.Cleanup(server.Close)
 	sh := &shell{t: t, dir: t.TempDir()}
-	sh.env = map[string]string{"MUSTER_API": server.URL + "/api", "MUSTER_USER": "u", "MUSTER_PASSWORD_FILE": sh.file("pw", "x"), "XDG_CONFIG_HOME": sh.dir,
-		"MUSTER_ORGANIZATION": "o", "EDITOR": "echo 'description: y' >>"}
+	sh.env = map[string]string{
+		"MUSTER_API":           server.URL + "/api",
+		"MUSTER_USER":          "u",
+		"MUSTER_PASSWORD_FILE": sh.file("pw", "x"),
+		"XDG_CONFIG_HOME":      sh.dir,
+		"MUSTER_ORGANIZATION":  "o",
+		"EDITOR":               "echo 'description: y' >>",
+	}
 	p.root = Root("dev", func(k string) string { return sh.env[k] })
 	exempt := flagsThatNeedData()
 	seen := map[string]bool{}
@@ -194,7 +207,8 @@ func TestEveryFlagHasAnEffect(t *testing.T) {
 		cmd.Flags().VisitAll(func(f *pflag.Flag) {
 			name := "--" + f.Name
 			key := path + " --" + f.Name
-			if exempt[f.Name]+exempt[key] != "" || slices.Contains(line, name) || slices.Contains(line, "-"+f.Shorthand) || (seen[key] && f.Value.Type() != "bool") {
+			if exempt[f.Name]+exempt[key] != "" || slices.Contains(line, name) || slices.Contains(line, "-"+f.Shorthand) ||
+				(seen[key] && f.Value.Type() != "bool") {
 				return
 			}
 			a, b := sampleValues(f)
@@ -204,7 +218,8 @@ func TestEveryFlagHasAnEffect(t *testing.T) {
 				return !slices.Equal(requests, usual) || got != output
 			}
 			if !differs(usual, output, name+"="+a) && !failed {
-				t.Errorf("muster %s: %s=%s has no effect: use it, refuse it, or give the reason in flagsThatNeedData", strings.Join(line, " "), name, a)
+				t.Errorf("muster %s: %s=%s has no effect: use it, refuse it, or give the reason in flagsThatNeedData",
+					strings.Join(line, " "), name, a)
 			}
 			if _, removes := f.Annotations[flagMayBeEmpty]; seen[key] || b == "" || (failed && removes) || f.Hidden {
 				return

@@ -19,13 +19,21 @@ import (
 // fleetHostCommands returns the subcommands of host that ask about many hosts.
 func fleetHostCommands() []command {
 	return []command{
-		{use: "list " + selectorArgument, short: "List hosts: all, those of an environment, or those that a selector matches", run: listHosts, secrets: true,
-			forms: []string{formAnsible, formPrometheus},
-			long: "List the hosts that a selector matches in the whole organization, the most urgent first: see muster help selectors.\n" +
-				"Without a selector, list those of the current environment, or all if there is none. -o json and -o yaml then print\n" +
+		{
+			use:     "list " + selectorArgument,
+			short:   "List hosts: all, those of an environment, or those that a selector matches",
+			run:     listHosts,
+			secrets: true,
+			forms:   []string{formAnsible, formPrometheus},
+			long: "List the hosts that a selector matches in the whole organization, the most urgent first: " +
+				"see muster help selectors.\n" +
+				"Without a selector, list those of the current environment, or all if there is none. " +
+				"-o json and -o yaml then print\n" +
 				"the full documents of the environment's hosts. -o wide adds ComodIT's state to the status.\n\n" +
-				"-o ansible prints an inventory for Ansible, and -o prometheus targets for Prometheus's file_sd: see docs/how-to/integrations.md.",
-			example: "  muster host list 'app:web env:prod -state:in-sync'\n  muster host list 'package.openssl<3.0.15' -o csv\n  muster host list '*' --sort -lastChange --limit 10\n" +
+				"-o ansible prints an inventory for Ansible, and -o prometheus targets for Prometheus's file_sd: " +
+				"see docs/how-to/integrations.md.",
+			example: "  muster host list 'app:web env:prod -state:in-sync'\n  muster host list 'package.openssl<3.0.15' -o " +
+				"csv\n  muster host list '*' --sort -lastChange --limit 10\n" +
 				"  muster host list env:prod -o ansible\n  muster host list app:node-exporter -o prometheus --port 9100",
 			flags: func(f *pflag.FlagSet) {
 				queryFlag(f)
@@ -33,16 +41,27 @@ func fleetHostCommands() []command {
 				f.Int("limit", 0, "list only the first so many")
 				f.Int("port", spec.DefaultTargetPort, "with -o prometheus: the port of the targets")
 				f.Bool("pending", false, "list the machines that wait to be accepted instead: see muster host accept")
-			}},
-		{use: "count " + selectorArgument, short: "Count hosts by state, or by any other key", run: countHosts,
+			},
+		},
+		{
+			use:     "count " + selectorArgument,
+			short:   "Count hosts by state, or by any other key",
+			run:     countHosts,
 			example: "  muster host count\n  muster host count app:web --by package.openssl",
 			flags: func(f *pflag.FlagSet) {
 				queryFlag(f)
 				f.String("by", "state", "a key of selectors, like env, app, os, reason or label.tier")
-			}},
-		{use: "trend", short: "List the numbers of hosts by state, for each quarter of an hour of the last week", route: "fleet.history", list: true,
-			example: "  muster host trend --since 24h -o csv", columns: append(columns("TIME", "time"), statusColumns()...),
-			flags: func(f *pflag.FlagSet) { f.String("since", "", "an age like 24h or 7d, or a time") }},
+			},
+		},
+		{
+			use:     "trend",
+			short:   "List the numbers of hosts by state, for each quarter of an hour of the last week",
+			route:   "fleet.history",
+			list:    true,
+			example: "  muster host trend --since 24h -o csv",
+			columns: append(columns("TIME", "time"), statusColumns()...),
+			flags:   func(f *pflag.FlagSet) { f.String("since", "", "an age like 24h or 7d, or a time") },
+		},
 	}
 }
 
@@ -54,9 +73,14 @@ func statusColumns() (cols []model.Column) {
 }
 
 func searchCommand() command {
-	return command{use: "search WORD...", short: "Find hosts, applications, settings, files and other objects by name", run: searchObjects, in: []string{"org"},
+	return command{
+		use:     "search WORD...",
+		short:   "Find hosts, applications, settings, files and other objects by name",
+		run:     searchObjects,
+		in:      []string{"org"},
 		example: "  muster organization search nginx\n  muster organization search 10.57.189",
-		flags:   func(f *pflag.FlagSet) { f.Int("limit", 20, "list only the best so many") }}
+		flags:   func(f *pflag.FlagSet) { f.Int("limit", 20, "list only the best so many") },
+	}
 }
 
 // documentsOf returns values as JSON, for printList.
@@ -93,10 +117,12 @@ func listHosts(s *session) error {
 	if err != nil {
 		return err
 	}
-	cols := columns("NAME", "name", "ENVIRONMENT", "environment", "STATUS", "status", "ADDRESS", "address", "APPLICATIONS", "applications")
+	cols := columns("NAME", "name", "ENVIRONMENT", "environment", "STATUS", "status", "ADDRESS",
+		"address", "APPLICATIONS", "applications")
 	if s.form != formTable {
-		cols = append(cols, columns("AGENT", "agent", "OS", "os", "DRIFT", "drift", "UPDATES", "updates.state", "REBOOT", "updates.reboot",
-			"LABELS", "labels", "CHANGED", "lastChange.time", "LAST CHANGE", "lastChange.description")...)
+		cols = append(cols,
+			columns("AGENT", "agent", "OS", "os", "DRIFT", "drift", "UPDATES", "updates.state", "REBOOT", "updates.reboot",
+				"LABELS", "labels", "CHANGED", "lastChange.time", "LAST CHANGE", "lastChange.description")...)
 	}
 	if err := s.printList(documentsOf(list.Items), append(cols, columns("REASON", "reason")...)); err != nil {
 		return err
@@ -153,7 +179,8 @@ func searchObjects(s *session) error {
 	if err := s.cl.Call(s.ctx, op, &found); err != nil {
 		return err
 	}
-	if err := s.printList(documentsOf(found.Items), columns("NAME", "name", "TYPE", "type", "IN", "detail", "PATH", "path")); err != nil {
+	if err := s.printList(documentsOf(found.Items),
+		columns("NAME", "name", "TYPE", "type", "IN", "detail", "PATH", "path")); err != nil {
 		return err
 	}
 	if found.Total > found.Count {
@@ -178,10 +205,12 @@ func listFleetDrift(s *session) error {
 	s.noteWarnings(list.Warnings)
 	switch {
 	case by == "none":
-		cols := columns("HOST", "host", "ENVIRONMENT", "environment", "APPLICATION", "application", "RESOURCE", "name", "SINCE", "since", "DIFFERENCE", "message")
+		cols := columns("HOST", "host", "ENVIRONMENT", "environment", "APPLICATION", "application", "RESOURCE",
+			"name", "SINCE", "since", "DIFFERENCE", "message")
 		err = s.printList(documentsOf(list.Items), cols)
 	case s.form != formTable:
-		err = s.printList(documentsOf(list.Items), columns("ID", "id", "HOSTS", "hosts", "ERRORS", "errors", "SINCE", "since", "MESSAGE", "message"))
+		err = s.printList(documentsOf(list.Items),
+			columns("ID", "id", "HOSTS", "hosts", "ERRORS", "errors", "SINCE", "since", "MESSAGE", "message"))
 	default:
 		var single model.DriftList
 		if single, err = s.readDrift(op, "none"); err == nil {
@@ -220,8 +249,8 @@ func (s *session) readDrift(op client.Op, by string) (model.DriftList, error) {
 // shownCauses is for how many hosts with one difference the likely cause is printed.
 const shownCauses = 3
 
-// driftText returns each group with its differences and all their hosts. It takes them from the single errors, since a group lists only
-// the first.
+// driftText returns each group with its differences and all their hosts. It takes them from the single errors, since a
+// group lists only the first.
 func driftText(groups, single []model.DriftGroup) string {
 	hosts := map[string]map[string][]string{} // by id of the group, and by message
 	causes := map[[2]string][]string{}        // likewise
@@ -233,7 +262,8 @@ func driftText(groups, single []model.DriftGroup) string {
 		for _, id := range []string{strings.TrimPrefix(e.ID, host+"/"), host, e.Environment} {
 			if byMessage := hosts[id]; byMessage != nil {
 				byMessage[e.Message] = append(byMessage[e.Message], host)
-				if key := [2]string{id, e.Message}; len(e.Differences) > 0 && e.Differences[0].Cause != "" && len(causes[key]) < shownCauses {
+				if key := [2]string{id, e.Message}; len(e.Differences) > 0 &&
+					e.Differences[0].Cause != "" && len(causes[key]) < shownCauses {
 					causes[key] = append(causes[key], "    "+oneLine("likely cause on "+host+": "+e.Differences[0].Cause)+"\n")
 				}
 			}

@@ -37,7 +37,11 @@ func foldersOf(owner string) string {
 // folderCommands returns the commands for folders in the layout of the published client.
 func folderCommands() []command {
 	return []command{
-		{use: "export DIR", short: "Write an organization into a folder: as a site, or in the layout of the published client", run: exportFolder, in: []string{"org"},
+		{
+			use:   "export DIR",
+			short: "Write an organization into a folder: as a site, or in the layout of the published client",
+			run:   exportFolder,
+			in:    []string{"org"},
 			long: `With --site, write an organization to a new folder as a site: muster.yaml, and a file or folder for each application, platform
 and distribution. Secrets are left out and named. Without --site, write the layout of the published client:
 
@@ -51,34 +55,54 @@ and distribution. Secrets are left out and named. Without --site, write the layo
 Secret values are left out and named, unless --with-secrets is given: then only their owner can read the files.
 A folder that holds something is refused; with --force the folders named above are replaced, and all else, like .git,
 stays. One file that holds a whole organization, with sealed secrets: muster organization export.`,
-			example: "  muster export ./site --site -O acme\n  muster export ./acme -O acme\n  muster export ./acme -O acme --only applications/web --force",
+			example: "  muster export ./site --site -O acme\n  muster export ./acme -O acme\n" +
+				"  muster export ./acme -O acme --only applications/web --force",
 			flags: folderFlags(func(f *pflag.FlagSet) {
 				f.Bool("force", false, "replace what an export wrote there before")
 				f.Bool("site", false, "write a site in YAML, to be edited by hand")
 				f.Bool("with-secrets", false, "write the values of secrets, too")
-			})},
-		{use: "import DIR", short: "Create the objects of a folder that the server does not have", run: importFolder, in: []string{"org"},
+			}),
+		},
+		{
+			use:   "import DIR",
+			short: "Create the objects of a folder that the server does not have",
+			run:   importFolder,
+			in:    []string{"org"},
 			long: `Create the objects of a folder that the server does not have. The folder has the layout of muster export and the
 published client. If an object exists and differs, nothing is done, unless --skip-conflicts is given. To change
 existing objects, use muster apply.
 
 Secrets whose values are not in the folder are named, and not created.`,
-			example: "  muster import ./acme\n  muster import ./acme -O acme-copy\n  muster import ./demo-apps --only applications/wordpress -O acme",
+			example: "  muster import ./acme\n  muster import ./acme -O acme-copy\n" +
+				"  muster import ./demo-apps --only applications/wordpress -O acme",
 			flags: folderFlags(func(f *pflag.FlagSet) {
 				f.Bool("skip-conflicts", false, "skip objects that exist and differ")
-			})},
-		{use: "diff DIR", short: "Compare a folder with the server", run: diffFolder, forms: []string{formMarkdown}, in: []string{"org"},
+			}),
+		},
+		{
+			use:   "diff DIR",
+			short: "Compare a folder with the server",
+			run:   diffFolder,
+			forms: []string{formMarkdown},
+			in:    []string{"org"},
 			long: `Compare a site, or a folder in the layout of muster export, with the server: what muster apply would create (+) and change (~), and
 what it would delete (-) with --prune. Missing fields, collections without a folder, and fields that
 only the server sets are ignored. Secrets are not shown.
 
 -o markdown prints a comment for a pull request. For a site it also has the plan for hosts, and fails if apply would be refused.
 Its last line has the id of the plan, for muster apply --prune --plan ID.`,
-			example: "  muster diff ./acme\n  muster diff ./acme --detailed-exitcode || echo drifted\n  muster diff ./site -o markdown > comment.md",
+			example: "  muster diff ./acme\n  muster diff ./acme --detailed-exitcode || echo drifted\n" +
+				"  muster diff ./site -o markdown > comment.md",
 			flags: folderFlags(func(f *pflag.FlagSet) {
 				f.Bool("detailed-exitcode", false, "exit with 2 if there are differences, with 0 only if there are none")
-			})},
-		{use: "apply -f DIR", short: "Apply a folder to the server", run: applyFolder, in: []string{"org"}, waits: waitsForAll,
+			}),
+		},
+		{
+			use:   "apply -f DIR",
+			short: "Apply a folder to the server",
+			run:   applyFolder,
+			in:    []string{"org"},
+			waits: waitsForAll,
 			long: `Apply a site (see muster init) as one transaction: all of it is written or nothing, each host gets one change, and all are one
 rollout, in the waves of their environments. A step that is known to fail on a host refuses it, unless --force is given. --dry-run
 prints the plan and its id, and --plan ID applies exactly that plan or nothing (exit status 6). --prune deletes only what this site has
@@ -99,14 +123,16 @@ its hosts before the next is written. --batch all does not wait.
 
 If an object was changed or deleted on the server since the comparison, apply stops with a conflict (exit status 6): see
 muster diff, and apply again. It stops at the first error, which names the object; run it again to continue.`,
-			example: "  muster apply -f ./site --dry-run\n  muster apply -f ./site --prune --wait\n  muster apply -f ./acme --prune\n  muster apply -f ./acme --only environments/Dev",
+			example: "  muster apply -f ./site --dry-run\n  muster apply -f ./site --prune --wait\n" +
+				"  muster apply -f ./acme --prune\n  muster apply -f ./acme --only environments/Dev",
 			flags: folderFlags(func(f *pflag.FlagSet) {
 				f.StringP("file", "f", "", "the folder")
 				f.Bool("force", false, "apply a site although steps are known to fail on hosts")
 				f.Bool("yes", false, "prune the secrets of a site without a question")
 				f.Bool("prune", false, "delete what only the server has")
 				f.Bool("detailed-exitcode", false, "exit with 2 if there were differences, with 0 only if there were none")
-			})},
+			}),
+		},
 	}
 }
 
@@ -125,7 +151,8 @@ func (s *session) readFolder(dir string) (*folder.Tree, error) {
 	org := s.text("organization")
 	variable := s.env("MUSTER_ORGANIZATION")
 	if org == "" && variable != "" && tree.Organization != "" && variable != tree.Organization {
-		return nil, usagef("which organization? %s is of %q, and MUSTER_ORGANIZATION says %q: give --organization", dir, tree.Organization, variable)
+		return nil, usagef("which organization? %s is of %q, and MUSTER_ORGANIZATION says %q: give --organization",
+			dir, tree.Organization, variable)
 	}
 	org = cmp.Or(org, tree.Organization, s.organization())
 	if org == "" {
@@ -201,7 +228,8 @@ func (s *session) checkOnly(tree *folder.Tree) error {
 	for _, path := range s.list("only") {
 		part := tree.Only(path)
 		if len(part.Objects) == 0 && !part.HasCollection() {
-			return usagef("--only %s: nothing is described there: give the path of an object or a collection, like applications/web", path)
+			return usagef(
+				"--only %s: nothing is described there: give the path of an object or a collection, like applications/web", path)
 		}
 	}
 	return nil
@@ -210,7 +238,10 @@ func (s *session) checkOnly(tree *folder.Tree) error {
 func (s *session) fetchFolder(org string, secrets bool) (*folder.Tree, error) {
 	line := newStatusLine(s.cmd.ErrOrStderr())
 	defer line.clear()
-	return folder.Fetch(s.ctx, s.cl, org, folder.FetchOptions{Secrets: secrets, Progress: func(n int) { line.set(fmt.Sprintf("%d objects read", n)) }})
+	return folder.Fetch(s.ctx, s.cl, org, folder.FetchOptions{
+		Secrets:  secrets,
+		Progress: func(n int) { line.set(fmt.Sprintf("%d objects read", n)) },
+	})
 }
 
 func exportFolder(s *session) error {
@@ -219,7 +250,8 @@ func exportFolder(s *session) error {
 		return err
 	}
 	if s.on("site") && (s.on("force") || s.on("with-secrets") || len(s.list("only")) > 0) {
-		return usagef("--site writes a whole organization without secrets into a new folder: leave out --force, --with-secrets and --only")
+		return usagef("--site writes a whole organization without secrets into a new folder: " +
+			"leave out --force, --with-secrets and --only")
 	}
 	if !s.on("site") && folder.IsSite(s.args[0]) {
 		return usagef("%s is a site, which Muster never rewrites: choose another folder", s.args[0])
@@ -273,7 +305,8 @@ func importFolder(s *session) error {
 		}
 	}
 	if !s.on("skip-conflicts") && len(conflicts) > 0 {
-		return model.Errorf(model.Conflict, "these exist and differ: %s; nothing was done: see muster diff, and give --skip-conflicts to leave them unchanged, or use muster apply",
+		return model.Errorf(model.Conflict, "these exist and differ: %s; nothing was done: "+
+			"see muster diff, and give --skip-conflicts to leave them unchanged, or use muster apply",
 			oneLine(strings.Join(conflicts, ", ")))
 	}
 	if err := s.apply(c.local.Organization, create); err != nil {
@@ -315,10 +348,16 @@ func applyFolder(s *session) error {
 		return err
 	}
 	if c.missing != nil {
-		return model.Errorf(model.Conflict, "the folder has masks for secrets that the server does not show there: %s; write their values into the folder, "+
-			"set them on the server, or remove them; nothing was done", strings.Join(c.missing, ", "))
+		return model.Errorf(model.Conflict,
+			"the folder has masks for secrets that the server does not show there: %s; write their values into the folder, "+
+				"set them on the server, or remove them; nothing was done", strings.Join(c.missing, ", "))
 	}
-	s.expected = &expectation{org: c.local.Organization, concerns: c.local.Concerns, roles: c.local.GivingRoles(), withDrift: true}
+	s.expected = &expectation{
+		org:       c.local.Organization,
+		concerns:  c.local.Concerns,
+		roles:     c.local.GivingRoles(),
+		withDrift: true,
+	}
 	apply := s.applyObjects
 	if c.site != nil {
 		apply = s.applySite
@@ -330,7 +369,8 @@ func applyFolder(s *session) error {
 	return err
 }
 
-// applyObjects applies a folder that is no site, one object after the other. It returns the differences that were applied.
+// applyObjects applies a folder that is no site, one object after the other. It returns the differences that were
+// applied.
 func (s *session) applyObjects(c comparison) ([]folder.Difference, error) {
 	all, kept, err := folder.Deletable(c.all, s.on("prune"))
 	if err != nil {
@@ -361,10 +401,14 @@ func (s *session) apply(org string, all []folder.Difference) error {
 	if err != nil {
 		return fmt.Errorf("%w; nothing was done", err)
 	}
-	done, err := folder.Apply(s.ctx, s.cl, org, all, folder.ApplyOptions{Prune: s.on("prune"), Between: s.paceWrites(org, &line), Before: func(d *folder.Difference) {
-		n++
-		line.set(fmt.Sprintf("%d of %d: %s", n, len(all), d.Title()))
-	}})
+	done, err := folder.Apply(s.ctx, s.cl, org, all, folder.ApplyOptions{
+		Prune:   s.on("prune"),
+		Between: s.paceWrites(org, &line),
+		Before: func(d *folder.Difference) {
+			n++
+			line.set(fmt.Sprintf("%d of %d: %s", n, len(all), d.Title()))
+		},
+	})
 	line.clear()
 	if err != nil && done > 0 {
 		err = fmt.Errorf("%w (%d of %d were applied: run it again to continue)", err, done, len(all))
@@ -380,7 +424,11 @@ func (s *session) printApplied(all []folder.Difference) error {
 			break
 		}
 		if s.tabular() {
-			text = d.Title() + " " + map[string]string{folder.Create: "created", folder.Update: "updated", folder.Delete: "deleted"}[d.Action]
+			text = d.Title() + " " + map[string]string{
+				folder.Create: "created",
+				folder.Update: "updated",
+				folder.Delete: "deleted",
+			}[d.Action]
 		}
 		if _, err := fmt.Fprintln(s.w, oneLine(text)); err != nil {
 			return err

@@ -16,21 +16,27 @@ func (sh *shell) fill() *shell {
 	sh.seed()
 	png := sh.file("png", "\x89PNG\x00\xff")
 	for _, line := range []string{
-		"parameter create Greeting -f " + sh.file("param.json", `{"key": "greeting", "value": "hi", "schema": {"type": "string"}}`) + " --application web",
-		"parameter create Word -f " + sh.file("secret.json", `{"key": "word", "schema": {"type": "string", "secret": true}}`) + " --application web",
+		"parameter create Greeting -f " +
+			sh.file("param.json", `{"key": "greeting", "value": "hi", "schema": {"type": "string"}}`) + " --application web",
+		"parameter create Word -f " +
+			sh.file("secret.json", `{"key": "word", "schema": {"type": "string", "secret": true}}`) + " --application web",
 		"application thumb upload web " + png,
 		"application module create nodejs --stream 20 --application web",
 		"application git create site --endpoint https://example.org/x --application web",
-		"platform create -f " + sh.file("cloud.yaml", "name: cloud\ndriver: {className: x.CloudDriver}\nsettings: [{key: zone, value: eu}]\nfiles: [{name: boot}]\n"),
+		"platform create -f " + sh.file("cloud.yaml",
+			"name: cloud\ndriver: {className: x.CloudDriver}\nsettings: [{key: zone, value: eu}]\nfiles: [{name: boot}]\n"),
 		"distribution create os --flavor debian",
 		"setting set domain example.org",
 		"setting set big 9007199254740993 -E Dev",
-		"setting create word -f " + sh.file("word.json", `{"value": "planted-secret", "schema": {"type": "string", "secret": true}}`) + " -E Dev",
+		"setting create word -f " +
+			sh.file("word.json", `{"value": "planted-secret", "schema": {"type": "string", "secret": true}}`) + " -E Dev",
 		"host create web2 --install web --platform cloud --distribution os -E Dev",
 		"setting set greeting hello --host web2 --application web -E Dev",
 		"setting set size big --host web2 --platform cloud -E Dev",
-		"host group create G -f " + sh.file("g.yaml", "hosts: [{environment: Dev, host: web2}]\nsettings: [{key: color, value: red}]\n"),
-		"rollout orchestration create roll -f " + sh.file("o.yaml", "applicationsOperations: [{application: web, handler: again}]\norderedHostGroup: [{hostGroup: {name: G}}]\n"),
+		"host group create G -f " +
+			sh.file("g.yaml", "hosts: [{environment: Dev, host: web2}]\nsettings: [{key: color, value: red}]\n"),
+		"rollout orchestration create roll -f " + sh.file("o.yaml",
+			"applicationsOperations: [{application: web, handler: again}]\norderedHostGroup: [{hostGroup: {name: G}}]\n"),
 		"rollout orchestration handler create on --trigger domain --orchestration roll",
 		"notification webhook create hook -f " + sh.file("w.yaml", "serverName: example.org\ntoken: planted-secret\n"),
 		"notification create chat --channel chat",
@@ -47,17 +53,25 @@ func TestFolderRoundTrip(t *testing.T) {
 	a := filepath.Join(sh.dir, "a")
 	b := filepath.Join(sh.dir, "b")
 	_, errs, code := sh.run("export " + a)
-	if code != exitDone || !strings.Contains(errs, "secret left out: environments/Dev settings/word") || !strings.Contains(errs, "webhooks/hook token") {
+	if code != exitDone || !strings.Contains(errs, "secret left out: environments/Dev settings/word") ||
+		!strings.Contains(errs, "webhooks/hook token") {
 		t.Fatalf("export: %d %s", code, errs)
 	}
-	for _, file := range []string{"definition.json", "applications/web/definition.json", "applications/web/files/motd", "applications/web/thumb",
-		"applications/web/rpmmodules/nodejs/definition.json", "applications/web/gits/site/definition.json", "platforms/cloud/definition.json",
+	for _, file := range []string{
+		"definition.json", "applications/web/definition.json", "applications/web/files/motd", "applications/web/thumb",
+		"applications/web/rpmmodules/nodejs/definition.json", "applications/web/gits/site/definition.json",
+		"platforms/cloud/definition.json",
 		"distributions/os/definition.json", "hostgroups/G/definition.json", "orchestrations/roll/definition.json",
-		"orchestrations/roll/handlers/on/definition.json", "webhooks/hook/definition.json", "notifications/chat/definition.json",
-		"environments/Dev/definition.json", "environments/Dev/hosts/web1/instance.json", "environments/Dev/hosts/web2/definition.json",
-		"environments/Dev/hosts/web2/applications/web.json", "environments/Dev/hosts/web2/platform.json", "environments/Dev/hosts/web2/distribution.json"} {
+		"orchestrations/roll/handlers/on/definition.json", "webhooks/hook/definition.json",
+		"notifications/chat/definition.json",
+		"environments/Dev/definition.json", "environments/Dev/hosts/web1/instance.json",
+		"environments/Dev/hosts/web2/definition.json",
+		"environments/Dev/hosts/web2/applications/web.json", "environments/Dev/hosts/web2/platform.json",
+		"environments/Dev/hosts/web2/distribution.json",
+	} {
 		content, err := os.ReadFile(filepath.Join(a, file))
-		if err != nil || strings.Contains(string(content), "planted-secret") || strings.Contains(string(content), "secretKey") {
+		if err != nil || strings.Contains(string(content), "planted-secret") ||
+			strings.Contains(string(content), "secretKey") {
 			t.Errorf("%s: %v, %s", file, err, content)
 		}
 	}
@@ -109,7 +123,8 @@ func TestFolderRoundTrip(t *testing.T) {
 	if info, err := os.Stat(file); err != nil || info.Mode().Perm() != 0o600 {
 		t.Errorf("with secrets: %v %v", info, err)
 	}
-	if got, _, code := sh.run("diff " + filepath.Join(sh.dir, "c") + " --detailed-exitcode"); code != exitDone || got != "" {
+	if got, _, code := sh.run("diff " + filepath.Join(sh.dir, "c") + " --detailed-exitcode"); code != exitDone ||
+		got != "" {
 		t.Errorf("with secrets, too, they are the same: %d %s", code, got)
 	}
 }
@@ -147,32 +162,42 @@ func TestApply(t *testing.T) {
 ~ application web
 `
 	got, _, code := sh.run("diff " + dir + " --detailed-exitcode")
-	if code != exitDifferences || !strings.HasPrefix(got, listed) || !strings.Contains(got, "-hello ${greeting!}\n      +good day ${greeting!}\n") ||
-		!strings.Contains(got, "- environment New\n") || !strings.Contains(got, "- host Dev/web3\n") || strings.Contains(got, "on host Dev/web3") {
+	if code != exitDifferences || !strings.HasPrefix(got, listed) ||
+		!strings.Contains(got, "-hello ${greeting!}\n      +good day ${greeting!}\n") ||
+		!strings.Contains(got, "- environment New\n") || !strings.Contains(got, "- host Dev/web3\n") ||
+		strings.Contains(got, "on host Dev/web3") {
 		t.Errorf("diff: %d\n%s", code, got)
 	}
 	before := sh.db.Local().Index()
 	tried := sh.ok("apply -f " + dir + " --dry-run")
-	if !strings.Contains(tried, "~ environment Dev") || strings.Contains(tried, "- host") || strings.Contains(tried, "planted") {
+	if !strings.Contains(tried, "~ environment Dev") || strings.Contains(tried, "- host") ||
+		strings.Contains(tried, "planted") {
 		t.Errorf("dry run: %s", tried)
 	}
 	if now := sh.db.Local().Index(); now != before {
 		t.Errorf("the dry run wrote: index %d became %d", before, now)
 	}
 	did := sh.ok("apply -f " + dir)
-	for _, want := range []string{"organization updated\n", "application web updated\n", "environment Dev updated\n", "application on host Dev/web2/web updated\n"} {
+	for _, want := range []string{
+		"organization updated\n",
+		"application web updated\n",
+		"environment Dev updated\n",
+		"application on host Dev/web2/web updated\n",
+	} {
 		if !strings.Contains(did, want) {
 			t.Errorf("apply does not say %q: %s", want, did)
 		}
 	}
 	left := "~ organization\n    settings/extra: 1 -> (none)\n- host Dev/web3\n- environment New\n"
-	if got := sh.ok("diff " + dir); got != left && got != strings.Replace(left, "- host Dev/web3\n- environment New\n", "- environment New\n- host Dev/web3\n", 1) {
+	if got := sh.ok("diff " + dir); got != left &&
+		got != strings.Replace(left, "- host Dev/web3\n- environment New\n", "- environment New\n- host Dev/web3\n", 1) {
 		t.Errorf("what only the server has is left: %s", got)
 	}
 	if got := sh.ok("diff " + dir + " --only environments/Dev -o name"); got != "environments/Dev/hosts/web3\n" {
 		t.Errorf("only one environment: %s", got)
 	}
-	if got := sh.ok("apply -f " + dir + " --only environments/Dev --prune -o name"); got != "environments/Dev/hosts/web3\n" {
+	if got := sh.ok(
+		"apply -f " + dir + " --only environments/Dev --prune -o name"); got != "environments/Dev/hosts/web3\n" {
 		t.Errorf("pruning one environment: %s", got)
 	}
 	sh.ok("apply -f " + dir + " --prune")
@@ -204,7 +229,8 @@ func TestImportConflicts(t *testing.T) {
 	}
 	sh.ok("application delete other")
 	sh.ok("environment update Dev --description z")
-	if _, errs, code := sh.run("import " + more); code != exitConflict || !strings.Contains(errs, "environment Dev") || !strings.Contains(errs, "--skip-conflicts") {
+	if _, errs, code := sh.run("import " + more); code != exitConflict || !strings.Contains(errs, "environment Dev") ||
+		!strings.Contains(errs, "--skip-conflicts") {
 		t.Errorf("a conflict: %d %s", code, errs)
 	}
 	if _, _, code := sh.run("application show other"); code != exitFailed {
@@ -241,16 +267,21 @@ func TestApplyConflict(t *testing.T) {
 		t.Fatal(err)
 	}
 	sh.ok("environment update Dev --description mine")
-	for _, theirs := range []string{"environment update Dev --description theirs", "setting set domain2 theirs -E Dev", ""} {
+	for _, theirs := range []string{
+		"environment update Dev --description theirs",
+		"setting set domain2 theirs -E Dev",
+		"",
+	} {
 		server, err := folder.Fetch(t.Context(), cl, "acme", folder.FetchOptions{})
 		if err != nil {
 			t.Fatal(err)
 		}
-		done, err := folder.Apply(t.Context(), cl, "acme", folder.Compare(local, server), folder.ApplyOptions{Before: func(*folder.Difference) {
-			if theirs != "" {
-				sh.ok(theirs)
-			}
-		}})
+		done, err := folder.Apply(t.Context(), cl, "acme", folder.Compare(local, server),
+			folder.ApplyOptions{Before: func(*folder.Difference) {
+				if theirs != "" {
+					sh.ok(theirs)
+				}
+			}})
 		if theirs == "" {
 			if err != nil || done != 1 {
 				t.Errorf("without anybody else: %d, %v", done, err)
@@ -264,8 +295,8 @@ func TestApplyConflict(t *testing.T) {
 	}
 }
 
-// After an apply, a folder with a secret default has no differences. Secrets that an export leaves out are listed, and are
-// not replaced by masks in an import.
+// After an apply, a folder with a secret default has no differences. Secrets that an export leaves out are listed, and
+// are not replaced by masks in an import.
 func TestFolderWithSecretDefault(t *testing.T) {
 	t.Parallel()
 	sh := newShell(t).seed()
@@ -275,28 +306,39 @@ func TestFolderWithSecretDefault(t *testing.T) {
 	if err := os.MkdirAll(filepath.Dir(doc), 0o755); err != nil {
 		t.Fatal(err)
 	}
-	if err := os.WriteFile(doc, []byte(`{"name": "vault", "parameters": [{"name": "Password", "key": "pw", "value": "planted-secret", "schema": {"type": "string", "secret": true}}]}`), 0o600); err != nil {
+	if err := os.WriteFile(doc,
+		[]byte(`{"name": "vault", "parameters": [{"name": "Password", "key": "pw", "value": "planted-secret", "schema": {"type": "string", "secret": true}}]}`), 0o600); err != nil {
 		t.Fatal(err)
 	}
 	for _, value := range []string{"planted-secret", "planted-other"} {
 		edit(t, doc, "planted-secret", value)
-		if got, _, code := sh.run("diff " + dir + " --only applications/vault --detailed-exitcode"); code != exitDifferences || strings.Contains(got, "planted") {
+		if got, _, code := sh.run("diff " + dir + " --only applications/vault --detailed-exitcode"); code !=
+			exitDifferences || strings.Contains(got, "planted") {
 			t.Errorf("what is to do: %d %s", code, got)
 		}
 		sh.ok("apply -f " + dir)
-		if got, _, code := sh.run("diff " + dir + " --only applications/vault --detailed-exitcode"); code != exitDone || got != "" {
+		if got, _, code := sh.run("diff " + dir + " --only applications/vault --detailed-exitcode"); code != exitDone ||
+			got != "" {
 			t.Errorf("after it was done: %d %s", code, got)
 		}
 	}
-	sh.ok("notification webhook create hook -f " + sh.file("w.yaml", "serverName: example.org\ntoken: planted-secret\nheaders: [{name: A, value: planted-secret, secret: true}]\n"))
+	sh.ok("notification webhook create hook -f " + sh.file("w.yaml",
+		"serverName: example.org\ntoken: planted-secret\nheaders: [{name: A, value: planted-secret, secret: true}]\n"))
 	_, errs, code := sh.run("export " + out)
-	for _, left := range []string{"applications/vault parameters/Password", "webhooks/hook token", "webhooks/hook headers/A"} {
+	for _, left := range []string{
+		"applications/vault parameters/Password",
+		"webhooks/hook token",
+		"webhooks/hook headers/A",
+	} {
 		if code != exitDone || !strings.Contains(errs, "secret left out: "+left) {
 			t.Errorf("the export does not name %s: %d %s", left, code, errs)
 		}
 	}
 	sh.ok("import " + out + " -O copy")
-	for _, line := range []string{"parameter show Password --application vault -O copy -o json --show-secrets", "notification webhook show hook -O copy -o json --show-secrets"} {
+	for _, line := range []string{
+		"parameter show Password --application vault -O copy -o json --show-secrets",
+		"notification webhook show hook -O copy -o json --show-secrets",
+	} {
 		if got := sh.ok(line); strings.Contains(got, "***") || strings.Contains(got, "planted") {
 			t.Errorf("%s: %s", line, got)
 		}
@@ -304,13 +346,14 @@ func TestFolderWithSecretDefault(t *testing.T) {
 	if got := sh.ok("apply -f " + out); got != "" { // the masks leave what is there
 		t.Errorf("applying the export does %s", got)
 	}
-	if got := sh.ok("parameter show Password --application vault -o json --show-secrets"); !strings.Contains(got, "planted-other") {
+	if got := sh.ok("parameter show Password --application vault -o json --show-secrets"); !strings.Contains(got,
+		"planted-other") {
 		t.Errorf("the default after all that: %s", got)
 	}
 }
 
-// TestVariableDoesNotRenameFolder checks that MUSTER_ORGANIZATION does not apply the folder of one organization to another, which
-// would overwrite or delete its objects.
+// TestVariableDoesNotRenameFolder checks that MUSTER_ORGANIZATION does not apply the folder of one organization to
+// another, which would overwrite or delete its objects.
 func TestVariableDoesNotRenameFolder(t *testing.T) {
 	t.Parallel()
 	sh := newShell(t).seed()
@@ -321,7 +364,8 @@ func TestVariableDoesNotRenameFolder(t *testing.T) {
 	before := sh.ok("environment list -o json")
 	for _, line := range []string{"diff " + dir, "apply --prune -f " + dir, "import " + dir} {
 		_, errs, code := sh.run(line)
-		if code != exitUsage || !strings.Contains(errs, `is of "other", and MUSTER_ORGANIZATION says "acme": give --organization`) {
+		if code != exitUsage ||
+			!strings.Contains(errs, `is of "other", and MUSTER_ORGANIZATION says "acme": give --organization`) {
 			t.Errorf("muster %s: exit %d, %s", line, code, errs)
 		}
 	}
@@ -338,14 +382,17 @@ func TestImportOfACopyIsPaused(t *testing.T) {
 	sh := newShell(t).seed()
 	dir := filepath.Join(sh.dir, "o")
 	sh.ok("notification webhook create hook --server example.org --event *")
-	sh.ok("job create night --action STOP_HOST --input organizations/acme/environments/Dev/hosts/web1 --date 2050-01-01T00:00:00Z")
+	sh.ok("job create night --action STOP_HOST --input organizations/acme/environments/Dev/hosts/web1 --date " +
+		"2050-01-01T00:00:00Z")
 	sh.ok("export " + dir)
 	for range 2 { // again, it is no conflict
 		_, errs, code := sh.run("import " + dir + " -O copy")
 		if code != exitDone {
 			t.Fatalf("import: %d %s", code, errs)
 		}
-		if got := sh.ok("notification webhook show hook -O copy -o jsonpath={.paused}") + sh.ok("job show night -O copy -o jsonpath={.enabled}"); got != "true\nfalse\n" || (errs != "" && !strings.Contains(errs, "paused")) {
+		if got := sh.ok("notification webhook show hook -O copy -o jsonpath={.paused}") +
+			sh.ok("job show night -O copy -o jsonpath={.enabled}"); got != "true\nfalse\n" ||
+			(errs != "" && !strings.Contains(errs, "paused")) {
 			t.Errorf("%q, %s", got, errs)
 		}
 	}

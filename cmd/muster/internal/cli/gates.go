@@ -25,12 +25,15 @@ const flagOfWrites = "writes"
 
 // passageFlags adds the flags with which any write runs later, or passes the gates.
 func passageFlags(f *pflag.FlagSet) {
-	f.String(spec.ParamAt, "", "store the write, and run it at this `TIME` within 7 days: 'sat 02:00', 22:30 or '2026-01-31 02:00'")
+	f.String(spec.ParamAt, "",
+		"store the write, and run it at this `TIME` within 7 days: 'sat 02:00', 22:30 or '2026-01-31 02:00'")
 	_ = f.SetAnnotation(spec.ParamAt, flagOfWrites, []string{"true"}) // the flag is there
-	f.String(spec.ParamEmergency, "", "as an administrator, pass the gates of environments for this `REASON`; it is audited and notified")
+	f.String(spec.ParamEmergency, "",
+		"as an administrator, pass the gates of environments for this `REASON`; it is audited and notified")
 }
 
-// writeParameters returns the parameters that all writes of the command get. A time without a zone is one of this computer.
+// writeParameters returns the parameters that all writes of the command get. A time without a zone is one of this
+// computer.
 func (s *session) writeParameters() (url.Values, error) {
 	query := s.waves()
 	if reason := s.peek(spec.ParamEmergency); reason != "" {
@@ -46,7 +49,8 @@ func (s *session) writeParameters() (url.Values, error) {
 	return query, nil
 }
 
-// reportStored adds to the error of a write that was only stored what can be done next. It returns other errors unchanged.
+// reportStored adds to the error of a write that was only stored what can be done next. It returns other errors
+// unchanged.
 func (s *session) reportStored(err error) error {
 	stored, ok := errors.AsType[*client.StoredError](err)
 	if !ok {
@@ -70,7 +74,8 @@ func (s *session) reportStored(err error) error {
 }
 
 func requestColumns() []model.Column {
-	return columns("ID", "id", "TIME", "created", "USER", "actor", "STATE", "state", "AT", "at", "HOSTS", "hosts", "DESCRIPTION", "description")
+	return columns("ID", "id", "TIME", "created", "USER", "actor", "STATE", "state", "AT", "at",
+		"HOSTS", "hosts", "DESCRIPTION", "description")
 }
 
 // requestCommands returns the commands for writes that wait.
@@ -79,19 +84,34 @@ func requestCommands() []command {
 		return func(s *session) error { return s.decideRequest("requests." + verb) }
 	}
 	return []command{
-		{use: "requests [ID]", short: "List the writes that wait for approval or for their time, or show one with its plan", run: showRequests,
-			waits: waitsItself, waitHelp: "with an ID: wait until it has run, and its hosts are done",
-			example: "  muster rollout requests --state open\n  muster rollout requests 3f9a1c07b2e4",
+		{
+			use:      "requests [ID]",
+			short:    "List the writes that wait for approval or for their time, or show one with its plan",
+			run:      showRequests,
+			waits:    waitsItself,
+			waitHelp: "with an ID: wait until it has run, and its hosts are done",
+			example:  "  muster rollout requests --state open\n  muster rollout requests 3f9a1c07b2e4",
 			flags: func(f *pflag.FlagSet) {
 				f.String("state", "", "only "+strings.Join(spec.RequestStates(), ", "))
-			}},
-		{use: "approve ID", short: "Approve the write of another person, which then runs", run: decide("approve"), waits: waitsItself,
+			},
+		},
+		{
+			use:      "approve ID",
+			short:    "Approve the write of another person, which then runs",
+			run:      decide("approve"),
+			waits:    waitsItself,
 			waitHelp: "wait until it has run, and its hosts are done",
-			long: "Approve a stored write. You need the rights to make it yourself. It runs with the rights of the person who made it, and\n" +
+			long: "Approve a stored write. You need the rights to make it yourself. " +
+				"It runs with the rights of the person who made it, and\n" +
 				"only if its plan is still the one that muster rollout requests ID shows. Application keys cannot approve.",
-			example: "  muster rollout requests 3f9a1c07b2e4\n  muster rollout approve 3f9a1c07b2e4 --wait"},
-		{use: "reject ID", short: "End the stored write of another person without running it", run: decide("reject"),
-			flags: func(f *pflag.FlagSet) { f.String("reason", "", "why, for the person who made the request") }},
+			example: "  muster rollout requests 3f9a1c07b2e4\n  muster rollout approve 3f9a1c07b2e4 --wait",
+		},
+		{
+			use:   "reject ID",
+			short: "End the stored write of another person without running it",
+			run:   decide("reject"),
+			flags: func(f *pflag.FlagSet) { f.String("reason", "", "why, for the person who made the request") },
+		},
 		{use: "withdraw ID", short: "End a stored write of yours without running it", run: decide("withdraw")},
 	}
 }
@@ -222,10 +242,17 @@ func (s *session) followRequest(org string, req model.StoredRequest) error {
 		}
 	}
 	if req.State != model.RequestDone {
-		return errors.New(oneLine(strings.TrimSuffix(fmt.Sprintf("request %s was not run (%s): %s", req.ID, req.State, req.Error), ": ")))
+		return errors.New(
+			oneLine(strings.TrimSuffix(fmt.Sprintf("request %s was not run (%s): %s", req.ID, req.State, req.Error), ": ")))
 	}
 	if req.Run != "" {
-		return (&runFollower{s: s, noun: nounOf(typeOfRoute("pipelines")), org: org, name: req.Pipeline, id: req.Run}).follow()
+		return (&runFollower{
+			s:    s,
+			noun: nounOf(typeOfRoute("pipelines")),
+			org:  org,
+			name: req.Pipeline,
+			id:   req.Run,
+		}).follow()
 	}
 	if err := s.printRequest(org, req); err != nil || req.Rollout == "" {
 		return err
@@ -236,9 +263,11 @@ func (s *session) followRequest(org string, req model.StoredRequest) error {
 
 // gateFlags adds the flags that set the gates of an environment.
 func gateFlags(f *pflag.FlagSet) {
-	f.String("approval-above", "", "a second person approves when one changes more than `N` hosts in an hour; 0 also covers sessions; none removes it")
+	f.String("approval-above", "",
+		"a second person approves when one changes more than `N` hosts in an hour; 0 also covers sessions; none removes it")
 	f.String("max-hosts", "", "at most this `SIZE` of hosts is in progress across all rollouts: 5, 25% or none")
-	f.StringArray("window", nil, "changes begin only in this `WINDOW`, like 'sat 02:00-06:00 Europe/Brussels'; repeat it for more; none removes all")
+	f.StringArray("window", nil,
+		"changes begin only in this `WINDOW`, like 'sat 02:00-06:00 Europe/Brussels'; repeat it for more; none removes all")
 }
 
 // changedGates returns gates with the values of the flags, and whether one was given.
@@ -304,5 +333,6 @@ func environmentDefaults(s *session) error {
 	return s.printOne(model.ToJSON(struct {
 		model.Waves
 		model.Gates
-	}{env.Waves, env.Gates}), columns("BATCH", "batch", "MAX FAILURES", "maxFailures", "APPROVAL ABOVE", "approvalAbove", "MAX HOSTS", "maxHosts", "WINDOWS", "windows"))
+	}{env.Waves, env.Gates}), columns("BATCH", "batch", "MAX FAILURES", "maxFailures", "APPROVAL ABOVE",
+		"approvalAbove", "MAX HOSTS", "maxHosts", "WINDOWS", "windows"))
 }

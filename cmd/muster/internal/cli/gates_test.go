@@ -43,7 +43,8 @@ func TestStoredWriteIsNoSuccessUntilItIsApproved(t *testing.T) {
 	expect("rollout withdraw "+id, exitDone, "withdrawn")
 	expect("setting set other 1 -E Dev --at yesterday", exitUsage, "--at is")
 	expect("host session request web1 -E Dev", exitStored, "Allow sessions")
-	if _, errs, code := sh.run("host reapply web1 -E Dev --emergency outage"); code != exitDone || !strings.Contains(errs, "as an emergency") || strings.Contains(errs, "no effect") {
+	if _, errs, code := sh.run("host reapply web1 -E Dev --emergency outage"); code != exitDone ||
+		!strings.Contains(errs, "as an emergency") || strings.Contains(errs, "no effect") {
 		t.Errorf("an emergency: exit %d, %s", code, errs)
 	}
 }

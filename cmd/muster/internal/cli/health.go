@@ -21,7 +21,11 @@ import (
 const probeTimeout = 5 * time.Second
 
 func healthCommand() command {
-	return command{use: "health", short: "Check whether one node is ready; needs no login", access: offline, run: probeHealth,
+	return command{
+		use:    "health",
+		short:  "Check whether one node is ready; needs no login",
+		access: offline,
+		run:    probeHealth,
 		long: `Check whether one node is ready for requests. It needs no login, so it can be the health check of a container.
 muster cluster status checks the whole cluster.
 
@@ -29,7 +33,8 @@ The exit status is 0 if the node is ready, 1 if it is not, and 69 if it does not
 		example: "  muster cluster health\n  muster cluster health --live --server n1:8000",
 		flags: func(f *pflag.FlagSet) {
 			f.Bool("live", false, "only check that the node responds, even without a leader")
-		}}
+		},
+	}
 }
 
 // probeHealth probes the first node that responds.
@@ -59,7 +64,8 @@ func probeHealth(s *session) error {
 		case status == http.StatusServiceUnavailable && strings.HasPrefix(text, "not ready: "):
 			return errors.New(oneLine(text))
 		case status != http.StatusOK || text != "ok":
-			return fmt.Errorf("%s responded with status %d and not like a node: give the address of a node in --server", url, status)
+			return fmt.Errorf("%s responded with status %d and not like a node: give the address of a node in --server",
+				url, status)
 		case s.whole():
 			return s.printValue(map[string]any{"success": true, "result": state})
 		}

@@ -11,7 +11,8 @@ import (
 // helpGroup is a heading in the help, with the names of its commands.
 type helpGroup struct{ title, names string }
 
-// helpGroups returns the groups of the commands that have many subcommands. The first group of muster has a line for each command.
+// helpGroups returns the groups of the commands that have many subcommands. The first group of muster has a line for
+// each command.
 func helpGroups() map[string][]helpGroup {
 	return map[string][]helpGroup{
 		"muster": {

@@ -32,7 +32,10 @@ muster rollout output shows the output again, for 7 days. You need the group use
 
 func hostCommand() command {
 	return command{
-		use: "run [HOST...] [flags] -- PROGRAM [ARGUMENT...]", short: "Run a command or a script once on hosts", long: hostCommandHelp, in: []string{"org", "env"},
+		use:   "run [HOST...] [flags] -- PROGRAM [ARGUMENT...]",
+		short: "Run a command or a script once on hosts",
+		long:  hostCommandHelp,
+		in:    []string{"org", "env"},
 		example: "  muster run -q env:prod -- df -h /\n  muster run web1 web2 --stream -- sh -c 'journalctl -u nginx | tail'\n" +
 			"  muster run -q app:web --script rotate.sh --as www-data --batch 10% -- --keep 5",
 		run: runHostCommand,
@@ -66,7 +69,8 @@ func runHostCommand(s *session) error {
 	interrupts := make(chan os.Signal, 2)
 	signal.Notify(interrupts, os.Interrupt)
 	defer signal.Stop(interrupts)
-	ctx, stop := context.WithCancelCause(context.WithoutCancel(s.ctx)) // a request that is cut off may still start the rollout
+	// A request that is cut off may still start the rollout.
+	ctx, stop := context.WithCancelCause(context.WithoutCancel(s.ctx))
 	defer stop(nil)
 	var ro model.Rollout
 	if err := s.cl.Call(ctx, op, &ro); err != nil {
@@ -84,7 +88,10 @@ func runHostCommand(s *session) error {
 		defer close(ended)
 		stop(f.cancelOn(ctx, interrupts))
 	}()
-	defer func() { stop(nil); <-ended }()
+	defer func() {
+		stop(nil)
+		<-ended
+	}()
 	return f.follow(ctx)
 }
 
@@ -109,12 +116,15 @@ func (s *session) readHostCommand(c *model.HostCommand) (hosts []string, err err
 			return nil, err
 		}
 	case len(c.Argv) == 0 && len(hosts) > 0 && s.cmd.ArgsLenAtDash() < 0:
-		return nil, usagef("write -- before the program, as in muster run web1 -- uptime; for an inventory command, use muster inventory run %s",
+		return nil, usagef("write -- before the program, as in muster run web1 -- uptime; for an inventory command, "+
+			"use muster inventory run %s",
 			model.ShellWord(hosts[len(hosts)-1]))
 	case len(c.Argv) == 0:
 		return nil, usagef("which command? write it after --, as in muster run -q env:prod -- df -h, or give --script FILE")
 	case len(c.Argv) == 1 && strings.ContainsAny(c.Argv[0], " |;") && !strings.HasPrefix(c.Argv[0], "/"):
-		return nil, usagef("no shell runs, so this would be the name of one program: leave out the quotes, or write -- sh -c %s", model.ShellWord(c.Argv[0]))
+		return nil, usagef(
+			"no shell runs, so this would be the name of one program: leave out the quotes, or write -- sh -c %s",
+			model.ShellWord(c.Argv[0]))
 	}
 	if !utf8.ValidString(strings.Join(c.Argv, " ")) {
 		return nil, usagef("an argument is not UTF-8: put the command into a script")
@@ -143,10 +153,11 @@ func (s *session) selectCommandHosts(req *model.ActionRequest, names []string) (
 	return nil
 }
 
-// cancelOn cancels the rollout at the first interrupt, and kills its commands at the second. It returns why following must end: at the
-// third, or when the session was ended in another way.
+// cancelOn cancels the rollout at the first interrupt, and kills its commands at the second. It returns why following
+// must end: at the third, or when the session was ended in another way.
 func (f *outputFollower) cancelOn(ctx context.Context, interrupts <-chan os.Signal) error {
-	left := errors.New("interrupted; commands that have begun may continue: see muster rollout output " + f.params["rollout"])
+	left := errors.New(
+		"interrupted; commands that have begun may continue: see muster rollout output " + f.params["rollout"])
 	select {
 	case <-ctx.Done():
 		return nil

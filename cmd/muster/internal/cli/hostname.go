@@ -15,8 +15,8 @@ const hostFlagHelp = "host that it belongs to, as HOST or ENVIRONMENT/HOST: see 
 // takesHost reports whether the first argument in a usage line is a host.
 func takesHost(use string) bool { return slices.Index(argumentsOf(use), "HOST") == 0 }
 
-// takeHost returns the name of the host in the first argument or in --host, or "". It replaces ENVIRONMENT/HOST, as lists and plans
-// print it, by the name and --environment.
+// takeHost returns the name of the host in the first argument or in --host, or "". It replaces ENVIRONMENT/HOST, as
+// lists and plans print it, by the name and --environment.
 func (c command) takeHost(s *session) (string, error) {
 	flags := s.cmd.Flags()
 	if flags.Lookup("environment") == nil || flags.Changed("query") {
@@ -44,7 +44,8 @@ func (c command) takeHost(s *session) (string, error) {
 
 // proposeHost adds a proposal to the error for a host that is in another environment, or is a selector.
 func (s *session) proposeHost(name string, err error) error {
-	if s.cl == nil || model.CodeOf(err) != model.NotFound || !strings.Contains(err.Error(), fmt.Sprintf("no host %q", name)) {
+	if s.cl == nil || model.CodeOf(err) != model.NotFound ||
+		!strings.Contains(err.Error(), fmt.Sprintf("no host %q", name)) {
 		return err
 	}
 	if strings.ContainsAny(name, "*?:,") && s.cmd.Flags().Lookup("query") != nil {
@@ -61,10 +62,11 @@ func (s *session) proposeHost(name string, err error) error {
 	return fmt.Errorf("%w: did you mean %s?", err, someHosts(names))
 }
 
-// printList prints objects. With -o name, a host outside the current environment is ENVIRONMENT/HOST: the next command would take
-// the bare name for another host.
+// printList prints objects. With -o name, a host outside the current environment is ENVIRONMENT/HOST: the next command
+// would take the bare name for another host.
 func (s *session) printList(items []json.RawMessage, cols []model.Column) error {
-	if s.form != "name" || len(cols) < 2 || cols[1].Field != "environment" || (cols[0].Field != "host" && cols[0].Field != "name") {
+	if s.form != "name" || len(cols) < 2 || cols[1].Field != "environment" ||
+		(cols[0].Field != "host" && cols[0].Field != "name") {
 		return s.printer.printList(items, cols)
 	}
 	current := s.environment(s.organization())

@@ -17,13 +17,22 @@ import (
 )
 
 func hostSessionCommand() command {
-	return command{use: "session", short: "Sessions of muster ssh and of the browser's terminal, and their recordings",
-		example: "  muster host session list --open\n  muster host session play 5c1e9a07b2d43f60\n  muster host session kill 5c1e9a07b2d43f60",
+	return command{
+		use:   "session",
+		short: "Sessions of muster ssh and of the browser's terminal, and their recordings",
+		example: "  muster host session list --open\n  muster host session play 5c1e9a07b2d43f60\n" +
+			"  muster host session kill 5c1e9a07b2d43f60",
 		sub: []command{
-			{use: "list [HOST]", short: "List the sessions of the last 90 days, newest first", route: "hostsessions.list", extra: 1, list: true,
+			{
+				use:     "list [HOST]",
+				short:   "List the sessions of the last 90 days, newest first",
+				route:   "hostsessions.list",
+				extra:   1,
+				list:    true,
 				example: "  muster host session list --open\n  muster host session list Prod/web1",
 				long:    "List your sessions, and all on the hosts where you are in the group admin. Those of deleted hosts stay.",
-				columns: columns("ID", "id", "ENVIRONMENT", "environment", "HOST", "host", "ACCOUNT", "account", "USER", "user", "BEGAN", "began", "ENDED", "ended", "REASON", "reason"),
+				columns: columns("ID", "id", "ENVIRONMENT", "environment", "HOST", "host", "ACCOUNT", "account",
+					"USER", "user", "BEGAN", "began", "ENDED", "ended", "REASON", "reason"),
 				flags: func(f *pflag.FlagSet) {
 					f.Bool("open", false, "only those that have not ended")
 					limitFlag(f)
@@ -34,21 +43,43 @@ func hostSessionCommand() command {
 					}
 					defer op.Query.Del("order")
 					return newest(s, op)
-				}},
-			{use: "request HOST", short: "Ask for an hour of sessions on a host, where they need approval", route: "host.ssh.request", columns: columns("UNTIL", "until"),
-				long: "Ask for sessions on a host of an environment with --approval-above 0. The hour begins with the approval, and sessions end with it."},
-			{use: "play ID", short: "Play the recording of a session", route: "hostsessions.recording.show", raw: true, without: []string{"environment"}, send: play,
-				long: "Play the output of a session's terminal, with its commands, paths of SFTP and forwards in brackets. Pauses last at most 2\n" +
+				},
+			},
+			{
+				use:     "request HOST",
+				short:   "Ask for an hour of sessions on a host, where they need approval",
+				route:   "host.ssh.request",
+				columns: columns("UNTIL", "until"),
+				long: "Ask for sessions on a host of an environment with --approval-above 0. " +
+					"The hour begins with the approval, and sessions end with it.",
+			},
+			{
+				use:     "play ID",
+				short:   "Play the recording of a session",
+				route:   "hostsessions.recording.show",
+				raw:     true,
+				without: []string{"environment"},
+				send:    play,
+				long: "Play the output of a session's terminal, with its commands, paths of SFTP and forwards in brackets. " +
+					"Pauses last at most 2\n" +
 					"seconds; into a pipe there are none. It needs the group admin at the host, and is audited.",
-				example: "  muster host session play 5c1e9a07b2d43f60 --speed 4\n  muster host session play 5c1e9a07b2d43f60 | grep -a passwd\n" +
+				example: "  muster host session play 5c1e9a07b2d43f60 --speed 4\n  muster host session play 5c1e9a07b2d43f60 | " +
+					"grep -a passwd\n" +
 					"  muster host session play 5c1e9a07b2d43f60 --cast > web1.cast && asciinema play web1.cast",
 				flags: func(f *pflag.FlagSet) {
 					f.Float64("speed", 1, "how many times faster than it happened")
 					f.Bool("cast", false, "print the recording as asciicast v2")
-				}},
-			{use: "kill ID", short: "End a session: your own, or any on a host that you administer", route: "hostsessions.kill",
-				example: "  muster host session kill 5c1e9a07b2d43f60", without: []string{"environment"}},
-		}}
+				},
+			},
+			{
+				use:     "kill ID",
+				short:   "End a session: your own, or any on a host that you administer",
+				route:   "hostsessions.kill",
+				example: "  muster host session kill 5c1e9a07b2d43f60",
+				without: []string{"environment"},
+			},
+		},
+	}
 }
 
 const longestPause = 2 * time.Second
@@ -103,8 +134,8 @@ func playCast(cast io.Reader, w io.Writer, wait func(time.Duration) error) error
 	return nil
 }
 
-// screenFilter passes text and the escape sequences that draw. The recorded user chose the output, and other sequences could type into the
-// viewer's shell or write to the clipboard.
+// screenFilter passes text and the escape sequences that draw. The recorded user chose the output, and other sequences
+// could type into the viewer's shell or write to the clipboard.
 type screenFilter struct{ partial string }
 
 var (
@@ -117,7 +148,9 @@ var (
 func (f *screenFilter) pass(text string) string {
 	var out strings.Builder
 	for text, f.partial = f.partial+text, ""; text != ""; {
-		end := strings.IndexFunc(text, func(r rune) bool { return unicode.IsControl(r) && !strings.ContainsRune("\r\n\t\b", r) })
+		end := strings.IndexFunc(text, func(r rune) bool {
+			return unicode.IsControl(r) && !strings.ContainsRune("\r\n\t\b", r)
+		})
 		if end < 0 {
 			end = len(text)
 		}

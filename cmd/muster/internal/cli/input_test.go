@@ -30,7 +30,8 @@ func TestEmptyOrRepeatedValueIsRefused(t *testing.T) {
 	} {
 		sh.expect(line, exitUsage, says)
 	}
-	if _, errs, code := sh.runArgs("cluster", "transfer-leadership", ""); code != exitUsage || !strings.Contains(errs, "NAME is empty") {
+	if _, errs, code := sh.runArgs("cluster", "transfer-leadership", ""); code != exitUsage ||
+		!strings.Contains(errs, "NAME is empty") {
 		t.Errorf("an empty argument: exit %d, %s", code, errs)
 	}
 	if sh.db.Local().Index() != before {
@@ -69,29 +70,44 @@ func TestUpdateRefusesChangesThatItWouldDrop(t *testing.T) {
 	t.Parallel()
 	sh := newShell(t).seed()
 	shown := sh.ok("application show web -o yaml")
-	sh.expect("application update -f "+sh.file("same.yaml", strings.Replace(shown, `description: ""`, "description: new", 1)), exitDone, "updated")
+	sh.expect("application update -f "+
+		sh.file("same.yaml", strings.Replace(shown, `description: ""`, "description: new", 1)), exitDone, "updated")
 	sh.expect("application update -f "+sh.file("mode.yaml", strings.Replace(shown, "644", "600", 1)), exitDone, "updated")
 	if !strings.Contains(sh.ok("application show web -o yaml"), `mode: "600"`) {
 		t.Error("the update has dropped the mode")
 	}
 	sh.ok("distribution create other")
-	sh.expect("distribution update other -f "+sh.file("p.yaml", "parameters: [{name: p, key: p}]"), exitFailed, "use muster parameter")
+	sh.expect("distribution update other -f "+sh.file("p.yaml", "parameters: [{name: p, key: p}]"),
+		exitFailed, "use muster parameter")
 	sh.expect("host update web1 -E Dev --install web", exitFailed, "use muster host install")
-	sh.expect("application update web -f "+sh.file("lock.yaml", "locked: true"), exitDone, `warning: only the server sets "locked"`)
+	sh.expect("application update web -f "+sh.file("lock.yaml", "locked: true"),
+		exitDone, `warning: only the server sets "locked"`)
 }
 
 func TestUnknownFieldIsRefusedOrWarnedOf(t *testing.T) {
 	t.Parallel()
 	sh := newShell(t).seed()
-	sh.expect("application update web -f "+sh.file("u.yaml", "users: [{name: u, state: absent}]"), exitUsage, `users[0]: there is no field "state"`)
+	sh.expect("application update web -f "+sh.file("u.yaml", "users: [{name: u, state: absent}]"),
+		exitUsage, `users[0]: there is no field "state"`)
 	sh.expect("application update web -f "+sh.file("h.yaml", "handlers: [{on: [backend_*]}]"), exitUsage, "is no pattern")
 	var warnings []string
-	cl, err := client.New(client.Config{URL: sh.env["MUSTER_API"], User: "admin", Password: "correct horse", Warn: func(w []string) { warnings = w }})
+	cl, err := client.New(client.Config{
+		URL:      sh.env["MUSTER_API"],
+		User:     "admin",
+		Password: "correct horse",
+		Warn:     func(w []string) { warnings = w },
+	})
 	if err != nil {
 		t.Fatal(err)
 	}
-	op := client.Op{Name: "applications.update", Params: map[string]string{"org": "acme", "app": "web"}, Body: map[string]any{"descriptoin": "kept"}, Strict: true}
-	if err := cl.Call(t.Context(), op, nil); model.CodeOf(err) != model.Invalid || !strings.Contains(err.Error(), `is "description" meant?`) {
+	op := client.Op{
+		Name:   "applications.update",
+		Params: map[string]string{"org": "acme", "app": "web"},
+		Body:   map[string]any{"descriptoin": "kept"},
+		Strict: true,
+	}
+	if err := cl.Call(t.Context(), op, nil); model.CodeOf(err) != model.Invalid ||
+		!strings.Contains(err.Error(), `is "description" meant?`) {
 		t.Errorf("strict: %v", err)
 	}
 	var doc map[string]any
@@ -104,7 +120,8 @@ func TestUnknownFieldIsRefusedOrWarnedOf(t *testing.T) {
 func TestYAMLInBracesIsAccepted(t *testing.T) {
 	t.Parallel()
 	sh := newShell(t).seed()
-	if got := sh.ok("setting create -o jsonpath={.property} -f " + sh.file("ip.yaml", "{key: ip, property: ip.eth0}")); got != "ip.eth0\n" {
+	if got := sh.ok("setting create -o jsonpath={.property} -f " +
+		sh.file("ip.yaml", "{key: ip, property: ip.eth0}")); got != "ip.eth0\n" {
 		t.Error(got)
 	}
 }
@@ -119,7 +136,8 @@ func TestSecretsAreMaskedUnlessAskedFor(t *testing.T) {
 	for _, line := range []string{
 		"notification webhook show hook -o json", "notification webhook update hook --server example.net -o json",
 		"setting list", "setting show greeting", "setting tree", "setting explain greeting", "setting effective",
-		"setting origin greeting --host Dev/web1 --application web", "organization show acme -o json", "organization update acme --description d -o json",
+		"setting origin greeting --host Dev/web1 --application web", "organization show acme -o json",
+		"organization update acme --description d -o json",
 		"parameter list --application web", "application list -o yaml",
 	} {
 		printed += sh.ok(line)
@@ -138,7 +156,8 @@ func TestTimesArePrintedWithTheirZone(t *testing.T) {
 		t.Error(got)
 	}
 	printed := readableTime("2026-03-02T15:04:05.000+0900")
-	if at, err := parseTime(printed, model.Pause{}.Until); printed != "2026-03-02 06:04:05 UTC" || err != nil || at.Hour() != 6 {
+	if at, err := parseTime(printed, model.Pause{}.Until); printed != "2026-03-02 06:04:05 UTC" ||
+		err != nil || at.Hour() != 6 {
 		t.Errorf("%s is read as %v, %v", printed, at, err)
 	}
 }

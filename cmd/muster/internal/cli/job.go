@@ -17,9 +17,21 @@ import (
 // jobCommands returns the subcommands of job besides those of every type.
 func jobCommands() []command {
 	return []command{
-		{use: "run JOB", short: "Run a job now", route: "jobs.run", waits: waitsForAll, request: runJobRequest,
-			long: "Run a job now, with your rights. --batch, --max-failures, --canary, --check and --soak replace those of the job for this run."},
-		{use: "actions", short: "List the actions of jobs with -q, and their arguments", route: "actions.list", send: listActions},
+		{
+			use:     "run JOB",
+			short:   "Run a job now",
+			route:   "jobs.run",
+			waits:   waitsForAll,
+			request: runJobRequest,
+			long: "Run a job now, with your rights. --batch, --max-failures, --canary, --check and --soak replace those " +
+				"of the job for this run.",
+		},
+		{
+			use:   "actions",
+			short: "List the actions of jobs with -q, and their arguments",
+			route: "actions.list",
+			send:  listActions,
+		},
 	}
 }
 
@@ -66,7 +78,11 @@ func listActions(s *session, op client.Op) error {
 			}
 			arguments = append(arguments, word)
 		}
-		rows = append(rows, map[string]string{"name": action.Name, "help": action.Help, "arguments": strings.Join(arguments, " ")})
+		rows = append(rows, map[string]string{
+			"name":      action.Name,
+			"help":      action.Help,
+			"arguments": strings.Join(arguments, " "),
+		})
 	}
 	return s.printList(documentsOf(rows), columns("ACTION", "name", "DESCRIPTION", "help", "ARGUMENTS", "arguments"))
 }
@@ -82,7 +98,13 @@ func jobFlags(f *pflag.FlagSet) {
 // addJobSelection sets the fields of a job that jobFlags stand for.
 func (s *session) addJobSelection(doc map[string]any) (err error) {
 	given := s.cmd.Flags().Changed
-	for flag, field := range map[string]string{"batch": "batch", "canary": "canary", "check": "check", "soak": "soak", "query": "q"} {
+	for flag, field := range map[string]string{
+		"batch":  "batch",
+		"canary": "canary",
+		"check":  "check",
+		"soak":   "soak",
+		"query":  "q",
+	} {
 		if given(flag) {
 			doc[field] = s.text(flag)
 		}
@@ -116,7 +138,9 @@ func jobArguments(given []string) (map[string]any, error) {
 			return nil, usagef("give each --arg once, as NAME=VALUE: see muster job actions")
 		}
 		arguments[name] = value
-		typed := slices.ContainsFunc(known, func(a model.ActionArgument) bool { return a.Name == name && a.Type != model.ArgumentString })
+		typed := slices.ContainsFunc(known, func(a model.ActionArgument) bool {
+			return a.Name == name && a.Type != model.ArgumentString
+		})
 		if typed && json.Valid([]byte(value)) {
 			arguments[name] = json.RawMessage(value)
 		}

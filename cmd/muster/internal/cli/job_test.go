@@ -9,7 +9,8 @@ import (
 
 func TestJobOnASelectionIsCreatedFromFlags(t *testing.T) {
 	sh := newShell(t).seed()
-	sh.ok("job create tier --action label --arg labels={\"tier\":\"web\"} -q name:web* --batch 10% --max-failures 2 --canary web1")
+	sh.ok("job create tier --action label --arg labels={\"tier\":\"web\"} -q name:web* --batch 10% --max-failures 2 " +
+		"--canary web1")
 	want := `"arguments":{"labels":{"tier":"web"}}`
 	got := strings.Join(strings.Fields(sh.ok("job show tier -o json")), "")
 	for _, part := range []string{want, `"batch":"10%"`, `"maxFailures":2`, `"canary":"web1"`, `"q":"name:web*"`} {
@@ -17,7 +18,8 @@ func TestJobOnASelectionIsCreatedFromFlags(t *testing.T) {
 			t.Errorf("the job lacks %s: %s", part, got)
 		}
 	}
-	if _, errs, code := sh.run("job create bad --action pause --arg lenght=1h -q *"); code == exitDone || !strings.Contains(errs, "has no argument") {
+	if _, errs, code := sh.run("job create bad --action pause --arg lenght=1h -q *"); code == exitDone ||
+		!strings.Contains(errs, "has no argument") {
 		t.Errorf("a misspelled argument: exit status %d, %s", code, errs)
 	}
 	if out := sh.ok("job actions"); !strings.Contains(out, "verb=install|update") {
@@ -67,7 +69,8 @@ func TestHostHasOneStatusAndItsStateOnlyWhenWide(t *testing.T) {
 	sh := newShell(t).seed()
 	status := strings.TrimSpace(sh.ok("host list name:web1 -o jsonpath=[0].status"))
 	for _, line := range []string{"host list -E Dev", "host show web1 -E Dev"} {
-		if out := sh.ok(line); status == "" || !strings.Contains(out, status) || strings.Contains(out, "READY") || strings.Contains(out, "SYNC") {
+		if out := sh.ok(line); status == "" || !strings.Contains(out, status) ||
+			strings.Contains(out, "READY") || strings.Contains(out, "SYNC") {
 			t.Errorf("%s prints %s, want only the status %q", line, out, status)
 		}
 		if out := sh.ok(line + " -o wide"); !strings.Contains(out, status) || !strings.Contains(out, "READY") {

@@ -17,7 +17,9 @@ import (
 func dataFlag(f *pflag.FlagSet) { f.String("data", "/var/lib/muster", "data directory of the node") }
 
 func clusterKeyCommand() command {
-	return command{use: "key", short: "The key for the cluster's secrets, on disk and in snapshots",
+	return command{
+		use:   "key",
+		short: "The key for the cluster's secrets, on disk and in snapshots",
 		long: `The key for the cluster's secrets, on disk and in snapshots.
 
 The secrets of each organization are encrypted with a data key, and the data keys with the cluster key. Each node has it in
@@ -27,7 +29,11 @@ passphrase separately from both.`,
 		example: "  muster cluster key export /media/safe/muster.keys --data /var/lib/muster\n  muster cluster key rotate\n" +
 			"  muster cluster snapshot verify muster.snapshot --key-file /media/safe/muster.keys",
 		sub: []command{
-			{use: "export FILE", short: "Copy the cluster's keys out of the data directory of a node, encrypted with a passphrase", access: offline, run: exportKeys,
+			{
+				use:    "export FILE",
+				short:  "Copy the cluster's keys out of the data directory of a node, encrypted with a passphrase",
+				access: offline,
+				run:    exportKeys,
 				long: `Copy the cluster's keys, earlier ones included, out of the data directory of a node, which may run, and encrypt them with a
 passphrase of at least 12 characters. It is asked for on a terminal; elsewhere give --passphrase-file or --passphrase-fd. The command
 needs the right to read that directory, and no server. The file is created with mode 0600 and must not exist yet. It is a file of age
@@ -35,14 +41,20 @@ needs the right to read that directory, and no server. The file is created with 
 it records the export there, and muster cluster status stops asking for one.
 
 With --clear the keys are not encrypted: then the file and a snapshot reveal all secrets.`,
-				example: "  muster cluster key export /media/safe/muster.keys\n  muster cluster key export muster.keys --passphrase-file /run/pass\n" +
+				example: "  muster cluster key export /media/safe/muster.keys\n" +
+					"  muster cluster key export muster.keys --passphrase-file /run/pass\n" +
 					"  muster cluster key export muster.keys --passphrase-fd 3 3< <(pass show muster)",
 				flags: func(f *pflag.FlagSet) {
 					dataFlag(f)
 					f.Bool("clear", false, "do not encrypt the file")
 					passphraseFlags(f, "that encrypts the file")
-				}},
-			{use: "import FILE", short: "Put exported keys of the cluster into the data directory of a stopped node", access: offline, run: importKeys,
+				},
+			},
+			{
+				use:    "import FILE",
+				short:  "Put exported keys of the cluster into the data directory of a stopped node",
+				access: offline,
+				run:    importKeys,
 				long: `Put the keys of a file that muster cluster key export wrote into the data directory of a stopped node, beside those that it has.
 That is for a node whose keys are lost, when no other node has them: a running node gets them from the others by itself. A file
 of keys there that is damaged is kept beside the new one, under a name that ends in .damaged. The passphrase of an
@@ -51,8 +63,12 @@ encrypted file is asked for on a terminal.`,
 				flags: func(f *pflag.FlagSet) {
 					dataFlag(f)
 					passphraseFlags(f, "of the file, if it is encrypted")
-				}},
-			{use: "rotate", short: "Create a new cluster key, and encrypt the keys of all organizations with it", route: "cluster.key.rotate",
+				},
+			},
+			{
+				use:   "rotate",
+				short: "Create a new cluster key, and encrypt the keys of all organizations with it",
+				route: "cluster.key.rotate",
 				long: `Create a new cluster key, and encrypt the keys of all organizations with it. Export the keys again afterwards.
 
 With --ca, the CA of the nodes, the CA that agents pin, the gossip key and the keys for the site's own secrets are replaced
@@ -68,8 +84,10 @@ Agents get the new CA when they connect, however late, and enrollment tokens sta
 						return reports("the cluster has a new CA and a new key: export the key again")(s, op)
 					}
 					return reports("the cluster has a new key: export it again")(s, op)
-				}},
-		}}
+				},
+			},
+		},
+	}
 }
 
 func exportKeys(s *session) error {
@@ -81,7 +99,8 @@ func exportKeys(s *session) error {
 	}
 	text, err := os.ReadFile(cluster.ClusterKeyPath(clusterDir(data)))
 	if err != nil {
-		return usageError(fmt.Errorf("%s has no keys of a cluster that can be read: give the data directory of a node with --data: %w", data, err))
+		return usageError(fmt.Errorf(
+			"%s has no keys of a cluster that can be read: give the data directory of a node with --data: %w", data, err))
 	}
 	ring, err := seal.ParseKeyring(text)
 	if err != nil {
@@ -161,7 +180,9 @@ func (s *session) printKeys(ring *seal.Keyring, name string, more any) error {
 func organizationKey() command {
 	cols := columns("ID", "id", "CREATED", "created", "CLUSTER KEY", "clusterKey", "ROTATING", "rotating",
 		"GENERATION", "generation", "AGENTS WITH OLD KEYS", "agentsWithOldKeys")
-	return command{use: "key", short: "The keys for an organization's stored secrets, and for the messages of its agents",
+	return command{
+		use:   "key",
+		short: "The keys for an organization's stored secrets, and for the messages of its agents",
 		long: `The keys for an organization's stored secrets, and for the messages of its agents.
 
 A rotation replaces them all. Stored data is encrypted again in the background. Connected agents get the new keys within
@@ -170,10 +191,22 @@ it otherwise does once a year. A machine that then returns to an older copy of i
 
 After a theft, run muster cluster key rotate first: signing keys are derived from the cluster key. A thief of the old
 signing key can still deceive the agents that have old keys: give these new ones with muster machine reenroll.`,
-		example: "  muster organization key show acme\n  muster organization key rotate acme\n  muster organization key rotate acme --agents",
+		example: "  muster organization key show acme\n  muster organization key rotate acme\n" +
+			"  muster organization key rotate acme --agents",
 		sub: []command{
-			{use: "show ORGANIZATION", short: "Show the keys, and how far a rotation is", route: "organizations.key.show", columns: cols},
-			{use: "rotate ORGANIZATION", short: "Create new keys; stored data and agents follow in the background", route: "organizations.key.rotate", columns: cols,
-				flags: func(f *pflag.FlagSet) { f.Bool("agents", false, "also make each agent replace its own keys") }},
-		}}
+			{
+				use:     "show ORGANIZATION",
+				short:   "Show the keys, and how far a rotation is",
+				route:   "organizations.key.show",
+				columns: cols,
+			},
+			{
+				use:     "rotate ORGANIZATION",
+				short:   "Create new keys; stored data and agents follow in the background",
+				route:   "organizations.key.rotate",
+				columns: cols,
+				flags:   func(f *pflag.FlagSet) { f.Bool("agents", false, "also make each agent replace its own keys") },
+			},
+		},
+	}
 }

@@ -52,7 +52,8 @@ func (s *session) passphrase(isNew bool) (string, error) {
 		}
 		return pass, nil
 	case !isTerminal(s.cmd.InOrStdin()):
-		return "", usagef("a passphrase is needed: give it with --passphrase-file or --passphrase-fd, or run this on a terminal, which asks for it")
+		return "", usagef("a passphrase is needed: give it with --passphrase-file or --passphrase-fd, " +
+			"or run this on a terminal, which asks for it")
 	}
 	pass, err := askSecret(s.ctx, s.cmd.InOrStdin(), s.cmd.ErrOrStderr(), "Passphrase")
 	if err != nil || !isNew {

@@ -10,14 +10,21 @@ import (
 )
 
 func hostLabel() command {
-	return command{use: "label HOST LABELS", short: "Set labels (KEY=VALUE) or remove them (KEY-), separated by commas; the others remain", route: "hosts.update", extra: 1, waits: waitsForAll,
+	return command{
+		use:     "label HOST LABELS",
+		short:   "Set labels (KEY=VALUE) or remove them (KEY-), separated by commas; the others remain",
+		route:   "hosts.update",
+		extra:   1,
+		waits:   waitsForAll,
 		example: "  muster host label web1 role=web,zone=eu-1\n  muster host label web1 zone-",
 		send: func(s *session, op client.Op) error {
-			return client.Modify(s.ctx, s.cl, client.Op{Name: "hosts.show", Params: op.Params}, op, func(old model.Host) (any, error) {
-				labels, err := changeLabels(old.Labels, strings.Split(s.args[1], ","))
-				return map[string]any{"labels": labels}, err
-			})
-		}}
+			return client.Modify(s.ctx, s.cl, client.Op{Name: "hosts.show", Params: op.Params},
+				op, func(old model.Host) (any, error) {
+					labels, err := changeLabels(old.Labels, strings.Split(s.args[1], ","))
+					return map[string]any{"labels": labels}, err
+				})
+		},
+	}
 }
 
 // changeLabels returns the labels after changes of the forms KEY=VALUE and KEY-.

@@ -22,13 +22,17 @@ func settingLevel(s *session) (string, error) {
 	case (of[0] == "hostgroup" || of[0] == "role") && host:
 		return "", usagef("--%s and --host name two places: give one", of[0])
 	case host:
-		return map[string]string{"application": "context", "platform": "platformcontext", "distribution": "distributioncontext"}[of[0]], nil
+		return map[string]string{
+			"application":  "context",
+			"platform":     "platformcontext",
+			"distribution": "distributioncontext",
+		}[of[0]], nil
 	}
 	return of[0], nil
 }
 
-// scopeLevel returns host, environment or organization, whichever is innermost. As for hosts, the environment may come from a variable or
-// the login. --no-environment means the organization.
+// scopeLevel returns host, environment or organization, whichever is innermost. As for hosts, the environment may come
+// from a variable or the login. --no-environment means the organization.
 func scopeLevel(s *session) (string, error) {
 	level, err := flagLevel(s)
 	if s.on("no-environment") {

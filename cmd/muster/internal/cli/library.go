@@ -16,25 +16,59 @@ import (
 
 func libraryCommand() command {
 	ofApplications := func(*session) (string, error) { return "application", nil }
-	return command{use: "library", short: "Applications that come with Muster", example: "  muster application library list\n  muster host install web1 nginx --wait", sub: []command{
-		{use: "list", short: "List the applications of the library, and your copies of them", route: "purchased.list", level: ofApplications, run: listLibrary,
-			example: "  muster application library list"},
-		{use: "show APPLICATION", short: "Print an application of the library: an example, its parameters and its resources", route: "store.show", level: ofApplications,
-			example: "  muster application library show nginx\n  muster application library show nginx > applications/nginx.yaml   # your own, to edit", send: showLibrary},
-		{use: "add APPLICATION", short: "Copy an application of the library into the organization", route: "purchased.create", level: ofApplications, extra: 1,
-			long:    "Copy an application of the library into the organization. muster host install does that, too, if the organization lacks it.",
-			example: "  muster application library add nginx\n  muster application library add nginx --name intranet",
-			flags:   func(f *pflag.FlagSet) { f.String("name", "", "name of the copy, if not that in the library") },
-			send: func(s *session, op client.Op) error {
-				op.Body = map[string]string{"published": s.args[0], "name": s.text("name")}
-				return s.writeCopy(op, "added")
-			}},
-		{use: "update APPLICATION", short: "Replace your copy with the library's version", route: "purchased.update", level: ofApplications, waits: waitsForAll,
-			long: "Print what differs between your copy and the library of the server, and replace the copy. Its hosts are changed as after an edit.\n" +
-				"Its name, its drift mode and all settings stay. A copy that was edited is refused.",
-			example: "  muster application library update nginx --dry-run\n  muster application library update nginx --batch 10% --wait",
-			flags:   func(f *pflag.FlagSet) { f.Bool("force", false, "overwrite edits") }, send: updateFromLibrary},
-	}}
+	return command{
+		use:     "library",
+		short:   "Applications that come with Muster",
+		example: "  muster application library list\n  muster host install web1 nginx --wait",
+		sub: []command{
+			{
+				use:     "list",
+				short:   "List the applications of the library, and your copies of them",
+				route:   "purchased.list",
+				level:   ofApplications,
+				run:     listLibrary,
+				example: "  muster application library list",
+			},
+			{
+				use:   "show APPLICATION",
+				short: "Print an application of the library: an example, its parameters and its resources",
+				route: "store.show",
+				level: ofApplications,
+				example: "  muster application library show nginx\n" +
+					"  muster application library show nginx > applications/nginx.yaml   # your own, to edit",
+				send: showLibrary,
+			},
+			{
+				use:   "add APPLICATION",
+				short: "Copy an application of the library into the organization",
+				route: "purchased.create",
+				level: ofApplications,
+				extra: 1,
+				long: "Copy an application of the library into the organization. muster host install does that, too, " +
+					"if the organization lacks it.",
+				example: "  muster application library add nginx\n  muster application library add nginx --name intranet",
+				flags:   func(f *pflag.FlagSet) { f.String("name", "", "name of the copy, if not that in the library") },
+				send: func(s *session, op client.Op) error {
+					op.Body = map[string]string{"published": s.args[0], "name": s.text("name")}
+					return s.writeCopy(op, "added")
+				},
+			},
+			{
+				use:   "update APPLICATION",
+				short: "Replace your copy with the library's version",
+				route: "purchased.update",
+				level: ofApplications,
+				waits: waitsForAll,
+				long: "Print what differs between your copy and the library of the server, and replace the copy. " +
+					"Its hosts are changed as after an edit.\n" +
+					"Its name, its drift mode and all settings stay. A copy that was edited is refused.",
+				example: "  muster application library update nginx --dry-run\n" +
+					"  muster application library update nginx --batch 10% --wait",
+				flags: func(f *pflag.FlagSet) { f.Bool("force", false, "overwrite edits") },
+				send:  updateFromLibrary,
+			},
+		},
+	}
 }
 
 func listLibrary(s *session) error {
@@ -53,10 +87,15 @@ func listLibrary(s *session) error {
 		var names []string
 		for _, c := range copies {
 			if c.Library == app.Name {
-				names = append(names, c.Name+map[bool]string{true: " (edited)"}[c.Edited]+map[bool]string{true: " (outdated)"}[c.CanPull])
+				names = append(names,
+					c.Name+map[bool]string{true: " (edited)"}[c.Edited]+map[bool]string{true: " (outdated)"}[c.CanPull])
 			}
 		}
-		rows = append(rows, map[string]string{"name": app.Name, "copies": strings.Join(names, ", "), "description": app.Description})
+		rows = append(rows, map[string]string{
+			"name":        app.Name,
+			"copies":      strings.Join(names, ", "),
+			"description": app.Description,
+		})
 	}
 	return printStructs(s, rows, columns("NAME", "name", "COPIES", "copies", "DESCRIPTION", "description"))
 }

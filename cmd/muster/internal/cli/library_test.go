@@ -48,13 +48,15 @@ func TestSiteNamesApplicationsOfTheLibraryAndExportsThemSo(t *testing.T) {
 	e.ok("validate " + e.folder)
 	e.ok("apply -f " + e.folder)
 	e.ok("diff --detailed-exitcode " + e.folder)
-	if out := e.ok("application library list -O acme"); strings.Contains(out, "(edited)") || strings.Contains(out, "(outdated)") {
+	if out := e.ok("application library list -O acme"); strings.Contains(out, "(edited)") ||
+		strings.Contains(out, "(outdated)") {
 		t.Errorf("the site's copies differ from the library:\n%s", out)
 	}
 	e.ok("file upload defaults " + e.file("defaults", "mine") + " --application node-exporter -O acme")
 	dir := filepath.Join(e.dir, "exported")
 	e.ok("export --site -O acme " + dir)
-	if files, _ := os.ReadDir(filepath.Join(dir, "applications")); len(files) != 2 || files[0].Name() != "node-exporter.yaml" {
+	if files, _ := os.ReadDir(filepath.Join(dir, "applications")); len(files) != 2 ||
+		files[0].Name() != "node-exporter.yaml" {
 		t.Errorf("the export has %v, want only the edited copy and web", files)
 	}
 	e.ok("diff --detailed-exitcode " + dir)

@@ -103,8 +103,8 @@ func (s *session) loginAt(root string) (login, error) {
 	return at, err
 }
 
-// place returns the login whose organization and environment are the defaults. It is empty if flags or variables have other
-// credentials or another server.
+// place returns the login whose organization and environment are the defaults. It is empty if flags or variables have
+// other credentials or another server.
 func (s *session) place() login {
 	if s.value("appkey-file") != "" || s.value("user") != "" {
 		return login{}
@@ -137,11 +137,16 @@ func (s *session) environment(org string) string {
 }
 
 func loginCommand() command {
-	return command{use: "login", short: "Log in, and store a token for the other commands", access: offline, run: logIn,
+	return command{
+		use:    "login",
+		short:  "Log in, and store a token for the other commands",
+		access: offline,
+		run:    logIn,
 		long: `Log in with a user and a password, and keep the token of the session, readable only by its owner, in
 $XDG_CONFIG_HOME/muster/contexts.yaml. The password is asked for on a terminal, else read from standard input
 or --password-file; it is not stored. The other commands use the login, unless flags or variables have other credentials.`,
-		example: "  muster login --api https://muster.example.org/api --user anna\n  muster login --user anna --password-file /run/anna.pw --expires 720h",
+		example: "  muster login --api https://muster.example.org/api --user anna\n" +
+			"  muster login --user anna --password-file /run/anna.pw --expires 720h",
 		flags: func(f *pflag.FlagSet) {
 			f.String("api", "", "root of the API, ending in /api ($MUSTER_API; default "+defaultAPI+")")
 			f.String("user", "", "user name ($MUSTER_USER)")
@@ -149,7 +154,8 @@ or --password-file; it is not stored. The other commands use the login, unless f
 			f.String("context", "default", "name for the stored login")
 			f.String("code", "", "one-time code, if the account needs one")
 			f.String("expires", "", "how long the session is valid (default 12h, at most 720h)")
-		}}
+		},
+	}
 }
 
 func logIn(s *session) error {
@@ -200,26 +206,32 @@ func logIn(s *session) error {
 }
 
 func logoutCommand() command {
-	return command{use: "logout", short: "Log out: delete the session at the server, and the stored token", access: offline, example: "  muster logout", run: func(s *session) error {
-		all, name, err := namedContext(s)
-		if err != nil {
-			return err
-		}
-		at := all.Contexts[name]
-		cl, err := newClient(client.Config{URL: at.Server, JWT: at.Token})
-		if err == nil {
-			err = cl.Call(s.ctx, client.Op{Name: "account.sessions.delete", Params: map[string]string{"id": "current"}}, nil)
-		}
-		if err != nil && model.CodeOf(err) != model.Unauthenticated { // the session has ended already
-			return err
-		}
-		return updateContexts(s.env, func(all *contexts) error {
-			if all.Contexts[name].Token == at.Token { // else it is a newer login
-				all.remove(name)
+	return command{
+		use:     "logout",
+		short:   "Log out: delete the session at the server, and the stored token",
+		access:  offline,
+		example: "  muster logout",
+		run: func(s *session) error {
+			all, name, err := namedContext(s)
+			if err != nil {
+				return err
 			}
-			return nil
-		})
-	}}
+			at := all.Contexts[name]
+			cl, err := newClient(client.Config{URL: at.Server, JWT: at.Token})
+			if err == nil {
+				err = cl.Call(s.ctx, client.Op{Name: "account.sessions.delete", Params: map[string]string{"id": "current"}}, nil)
+			}
+			if err != nil && model.CodeOf(err) != model.Unauthenticated { // the session has ended already
+				return err
+			}
+			return updateContexts(s.env, func(all *contexts) error {
+				if all.Contexts[name].Token == at.Token { // else it is a newer login
+					all.remove(name)
+				}
+				return nil
+			})
+		},
+	}
 }
 
 // remove deletes a login.
@@ -247,47 +259,88 @@ func contextCommand(env func(string) string) *cobra.Command {
 	list := func(s *session, all contexts, names []string) (items []json.RawMessage) {
 		for _, name := range names {
 			at := all.Contexts[name]
-			doc, _ := json.Marshal(map[string]any{"name": name, "current": name == all.Current, "user": at.User, "server": at.Server, // of strings it never fails
-				"organization": at.Organization, "environment": at.Environment})
+			doc, _ := json.Marshal(map[string]any{
+				"name":         name,
+				"current":      name == all.Current,
+				"user":         at.User,
+				"server":       at.Server, // of strings it never fails
+				"organization": at.Organization,
+				"environment":  at.Environment,
+			})
 			items = append(items, doc)
 		}
 		return items
 	}
-	cols := columns("NAME", "name", "CURRENT", "current", "USER", "user", "SERVER", "server", "ORGANIZATION", "organization", "ENVIRONMENT", "environment")
-	cmd := command{use: "context", short: "Logins stored on this machine, with their default organization and environment",
+	cols := columns("NAME", "name", "CURRENT", "current", "USER", "user", "SERVER", "server", "ORGANIZATION",
+		"organization", "ENVIRONMENT", "environment")
+	cmd := command{
+		use:   "context",
+		short: "Logins stored on this machine, with their default organization and environment",
 		long: `Logins stored on this machine, each with a default organization and environment for commands that need one. Flags and variables
 override them. The commands audit and events do not use these defaults, since they show the whole site without an organization. Commands for a
 folder use the organization in the folder.`,
-		example: "  muster context list\n  muster context set --organization acme --environment Prod\n  muster context use production",
-		flags:   outputFlag, access: offline,
+		example: "  muster context list\n  muster context set --organization acme --environment Prod\n" +
+			"  muster context use production",
+		flags:  outputFlag,
+		access: offline,
 		sub: []command{
-			{use: "list", short: "List the logins, and which is current", access: offline, run: func(s *session) error {
-				all, err := readContexts(s.env)
-				if err != nil {
-					return err
-				}
-				return s.printList(list(s, all, slices.Sorted(maps.Keys(all.Contexts))), cols)
-			}},
-			{use: "show [NAME]", short: "Show a login, by default the current one", access: offline, run: func(s *session) error {
-				all, name, err := namedContext(s)
-				if err != nil {
-					return err
-				}
-				return s.printOne(list(s, all, []string{name})[0], cols)
-			}},
-			{use: "set [NAME]", short: "Set the organization and environment of a login, by default the current one", access: offline, run: changeContext(setContext),
+			{
+				use:    "list",
+				short:  "List the logins, and which is current",
+				access: offline,
+				run: func(s *session) error {
+					all, err := readContexts(s.env)
+					if err != nil {
+						return err
+					}
+					return s.printList(list(s, all, slices.Sorted(maps.Keys(all.Contexts))), cols)
+				},
+			},
+			{
+				use:    "show [NAME]",
+				short:  "Show a login, by default the current one",
+				access: offline,
+				run: func(s *session) error {
+					all, name, err := namedContext(s)
+					if err != nil {
+						return err
+					}
+					return s.printOne(list(s, all, []string{name})[0], cols)
+				},
+			},
+			{
+				use:    "set [NAME]",
+				short:  "Set the organization and environment of a login, by default the current one",
+				access: offline,
+				run:    changeContext(setContext),
 				long: `Set the default organization and environment of commands. A new organization removes the environment, unless one is
 given, too. An empty string removes a default: --environment=.`,
 				flags: func(f *pflag.FlagSet) {
 					f.StringP("organization", "O", "", "organization of commands that name none")
 					f.StringP("environment", "E", "", "environment of commands that name none")
 					mayBeEmpty(f, "organization", "environment")
-				}},
-			{use: "use NAME", short: "Switch to another login", access: offline,
-				run: changeContext(func(_ *session, all *contexts, name string) error { all.Current = name; return nil })},
-			{use: "delete NAME", short: "Delete a login; its session remains valid at the server until it expires", access: offline,
-				run: changeContext(func(_ *session, all *contexts, name string) error { all.remove(name); return nil })},
-		}}.build(env, true)
+				},
+			},
+			{
+				use:    "use NAME",
+				short:  "Switch to another login",
+				access: offline,
+				run: changeContext(func(_ *session, all *contexts, name string) error {
+					all.Current = name
+					return nil
+				}),
+			},
+			{
+				use:    "delete NAME",
+				short:  "Delete a login; its session remains valid at the server until it expires",
+				access: offline,
+				run: changeContext(func(_ *session, all *contexts, name string) error {
+					all.remove(name)
+					return nil
+				}),
+			},
+		},
+	}.build(env, true)
 	for _, sub := range cmd.Commands() {
 		sub.ValidArgsFunction = completeContext(env)
 	}

@@ -19,7 +19,8 @@ func auditLevel(s *session) (string, error) {
 }
 
 func auditFlags(f *pflag.FlagSet) {
-	f.String("since", "", "only after this time: yesterday, today, a day like 2026-01-31, a time, or how long ago like 24h or 7d")
+	f.String("since", "",
+		"only after this time: yesterday, today, a day like 2026-01-31, a time, or how long ago like 24h or 7d")
 	f.String("until", "", "only before this time, in the same formats")
 	f.String("actor", "", `only actions of this user, or of "key NAME"`)
 	f.String("kind", "", "only changes of this type of object: host, setting, application, ...")
@@ -48,7 +49,8 @@ func auditFilter(s *session, op *client.Op) error {
 	return nil
 }
 
-// timeNamed returns a time for the API: of yesterday and today, the time at which they began here; of a number of days, as of 7d, the hours.
+// timeNamed returns a time for the API: of yesterday and today, the time at which they began here; of a number of days,
+// as of 7d, the hours.
 func timeNamed(text string, now time.Time) string {
 	if at, err := time.Parse(readableLayout, text); err == nil { // as tables print it
 		return at.Format(time.RFC3339)
@@ -80,7 +82,8 @@ func parseTime(text string, now time.Time) (time.Time, error) {
 	if text == "" {
 		return time.Time{}, nil
 	}
-	return time.Time{}, usagef("%q is no time: give yesterday, a day like 2026-01-31, a time like 2026-01-31T12:00:00Z, or how long ago like 24h or 7d", text)
+	return time.Time{}, usagef("%q is no time: give yesterday, a day like 2026-01-31, "+
+		"a time like 2026-01-31T12:00:00Z, or how long ago like 24h or 7d", text)
 }
 
 // limitFlag adds the flag --limit, which newest reads.
@@ -98,7 +101,13 @@ func newest(s *session, op *client.Op) error {
 }
 
 func auditCommand() command {
-	return command{use: "audit", short: "List who did what, from which address, with the values before and after", route: "audit.list", level: auditLevel, list: true, in: []string{"org", "env", "host"},
+	return command{
+		use:     "audit",
+		short:   "List who did what, from which address, with the values before and after",
+		route:   "audit.list",
+		level:   auditLevel,
+		list:    true,
+		in:      []string{"org", "env", "host"},
 		columns: columns("TIME", "timestamp", "ACTOR", "username", "MESSAGE", "message"),
 		flags: func(f *pflag.FlagSet) {
 			auditFlags(f)
@@ -117,30 +126,65 @@ its applications, platform and distribution. The host's stored changes say what 
 
 "muster log audit export" writes all records as JSON lines, oldest first. If it is interrupted, continue with --cursor and the
 cursor of the last line.`,
-		example: "  muster log audit --host web1 -O acme -E Prod --since yesterday\n  muster log audit -O acme --since 24h\n  muster log audit -O acme --kind setting --text port -o yaml\n  muster log audit -O acme --secrets\n  muster log audit export -O acme > audit.jsonl",
-		sub: []command{{use: "export", short: "Write all stored records as JSON lines", route: "audit.export", raw: true, without: []string{"environment", "host"}, flags: auditFlags, request: auditFilter,
+		example: "  muster log audit --host web1 -O acme -E Prod --since yesterday\n" +
+			"  muster log audit -O acme --since 24h\n  muster log audit -O acme --kind setting --text port -o yaml\n" +
+			"  muster log audit -O acme --secrets\n  muster log audit export -O acme > audit.jsonl",
+		sub: []command{{
+			use:     "export",
+			short:   "Write all stored records as JSON lines",
+			route:   "audit.export",
+			raw:     true,
+			without: []string{"environment", "host"},
+			flags:   auditFlags,
+			request: auditFilter,
 			level: func(s *session) (string, error) {
 				if s.value("organization") == "" {
 					return "site", nil
 				}
 				return "organization", nil
 			},
-			send: func(s *session, op client.Op) error { return s.cl.Stream(s.ctx, op, nil, 0, s.w) }}}}
+			send: func(s *session, op client.Op) error { return s.cl.Stream(s.ctx, op, nil, 0, s.w) },
+		}},
+	}
 }
 
 // deliveries returns a command that lists the deliveries of a webhook or a channel.
 func deliveries(n noun, short string) command {
-	return command{use: "deliveries " + n.Command.Argument, short: short, route: n.Route + ".deliveries.list", flags: limitFlag, request: newest, list: true,
-		columns: columns("TIME", "timestamp", "ID", "id", "EVENT", "kind", "ATTEMPT", "attempt", "STATUS", "status", "ERROR", "error", "NEXT", "next")}
+	return command{
+		use:     "deliveries " + n.Command.Argument,
+		short:   short,
+		route:   n.Route + ".deliveries.list",
+		flags:   limitFlag,
+		request: newest,
+		list:    true,
+		columns: columns("TIME", "timestamp", "ID", "id", "EVENT", "kind", "ATTEMPT", "attempt", "STATUS",
+			"status", "ERROR", "error", "NEXT", "next"),
+	}
 }
 
 // logCommand returns the commands for logs.
 func logCommand() command {
-	c := command{use: "log", short: "Logs: who did what, events, and what agents reported", in: []string{"env", "host"},
-		sub:     []command{auditCommand(), eventsCommand()},
-		example: "  muster log audit -O acme --since yesterday\n  muster log events --follow\n  muster log agent -O acme\n  muster log other -O acme -E Dev --host web1"}
-	for _, kind := range [][2]string{{"agent", "List what agents reported"}, {"notification", "List who was notified"}, {"other", "List what else happened"}} {
-		c.sub = append(c.sub, command{use: kind[0], short: kind[1], route: kind[0] + ".list", level: flagLevel, list: true, columns: columns("TIME", "timestamp", "MESSAGE", "message")})
+	c := command{
+		use:   "log",
+		short: "Logs: who did what, events, and what agents reported",
+		in:    []string{"env", "host"},
+		sub:   []command{auditCommand(), eventsCommand()},
+		example: "  muster log audit -O acme --since yesterday\n  muster log events --follow\n  muster log agent -O acme\n" +
+			"  muster log other -O acme -E Dev --host web1",
+	}
+	for _, kind := range [][2]string{
+		{"agent", "List what agents reported"},
+		{"notification", "List who was notified"},
+		{"other", "List what else happened"},
+	} {
+		c.sub = append(c.sub, command{
+			use:     kind[0],
+			short:   kind[1],
+			route:   kind[0] + ".list",
+			level:   flagLevel,
+			list:    true,
+			columns: columns("TIME", "timestamp", "MESSAGE", "message"),
+		})
 	}
 	return c
 }

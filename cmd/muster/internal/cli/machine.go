@@ -18,65 +18,142 @@ import (
 )
 
 func machineColumns() []model.Column {
-	return columns("HOST", "host", "STATE", "state", "AGENT", "synapseState", "HOSTNAME", "hostname", "WAITS", "waiting", "REASON", "reason", "ERROR", "error")
+	return columns("HOST", "host", "STATE", "state", "AGENT", "synapseState", "HOSTNAME", "hostname",
+		"WAITS", "waiting", "REASON", "reason", "ERROR", "error")
 }
 
 func machineCommand() command {
-	show := command{use: "show HOST", short: "Show the machine of a host", route: "host.instance.show", columns: machineColumns()}
-	return command{use: "machine", short: "Machines of hosts: provision, power, console and agent",
-		example: "  muster machine provision web1 --wait -O acme -E Dev\n  muster machine show web1 -o yaml\n  muster machine reboot -q env:Dev --batch 5",
+	show := command{
+		use:     "show HOST",
+		short:   "Show the machine of a host",
+		route:   "host.instance.show",
+		columns: machineColumns(),
+	}
+	return command{
+		use:   "machine",
+		short: "Machines of hosts: provision, power, console and agent",
+		example: "  muster machine provision web1 --wait -O acme -E Dev\n  muster machine show web1 -o yaml\n" +
+			"  muster machine reboot -q env:Dev --batch 5",
 		sub: slices.Concat([]command{show, adoptMachineCommand(), typeCommand("machine", "environment")},
-			lifeCommands(), powerCommands(), consoleCommands(), observeCommands())}
+			lifeCommands(), powerCommands(), consoleCommands(), observeCommands()),
+	}
 }
 
 // lifeCommands returns the commands that create and destroy machines, and enroll their agents.
 func lifeCommands() []command {
 	return []command{
-		{use: "provision HOST", short: "Create the machine of a host", route: "host.instance.set", waits: waitsItself, waitHelp: "print the steps until the host is ready", timeout: 2 * time.Hour, send: provisionAndFollow,
-			long: "Create the machine of a host, by the driver of its platform. The host is ready once the machine runs, its agent has\n" +
+		{
+			use:      "provision HOST",
+			short:    "Create the machine of a host",
+			route:    "host.instance.set",
+			waits:    waitsItself,
+			waitHelp: "print the steps until the host is ready",
+			timeout:  2 * time.Hour,
+			send:     provisionAndFollow,
+			long: "Create the machine of a host, by the driver of its platform. The host is ready once the machine runs, " +
+				"its agent has\n" +
 				"enrolled and its applications are installed. On a platform of class FreeDriver, create the machine\n" +
-				"yourself, and start the agent there with the token that muster machine token prints. If the distribution's setting\n" +
+				"yourself, and start the agent there with the token that muster machine token prints. " +
+				"If the distribution's setting\n" +
 				"provision.agent is none, the host gets no agent, and is ready when its first boot reports done.\n\n" +
-				"The platform is checked first; if it has problems, all are listed and nothing is created. After a failure, run the\n" +
+				"The platform is checked first; if it has problems, all are listed and nothing is created. " +
+				"After a failure, run the\n" +
 				"command again to continue with the same machine, or to replace one that was deleted on the platform.",
-			example: "  muster machine provision web1 --wait -O acme -E Dev\n  muster machine provision web1 --property ip.eth0=192.0.2.7",
+			example: "  muster machine provision web1 --wait -O acme -E Dev\n" +
+				"  muster machine provision web1 --property ip.eth0=192.0.2.7",
 			flags: func(f *pflag.FlagSet) {
 				f.StringArray("property", nil, "KEY=VALUE of a machine that exists already: none is created; may be repeated")
 			},
-			request: provision},
-		{use: "destroy HOST", short: "Destroy the machine of a host; the host stays, without one", route: "host.instance.delete", example: "  muster machine destroy web1 -O acme -E Dev\n  muster machine operation list"},
-		{use: "forget HOST", short: "Delete the record of a host's machine and leave the machine alone", route: "host.instance.forget", waits: waitsForHost},
-		{use: "upgrade-agent HOST", short: "Replace the agent of a host by the version that the nodes have", route: "host.machine.upgrade_agent", waits: waitsForHost,
-			long: "Queue a change that replaces the agent by the binary in the nodes' directory of agent packages. The agent gets it over\n" +
-				"the bus and tries it first. If the new binary does not reach the bus, the old one continues, and the change fails\n" +
+			request: provision,
+		},
+		{
+			use:     "destroy HOST",
+			short:   "Destroy the machine of a host; the host stays, without one",
+			route:   "host.instance.delete",
+			example: "  muster machine destroy web1 -O acme -E Dev\n  muster machine operation list",
+		},
+		{
+			use:   "forget HOST",
+			short: "Delete the record of a host's machine and leave the machine alone",
+			route: "host.instance.forget",
+			waits: waitsForHost,
+		},
+		{
+			use:   "upgrade-agent HOST",
+			short: "Replace the agent of a host by the version that the nodes have",
+			route: "host.machine.upgrade_agent",
+			waits: waitsForHost,
+			long: "Queue a change that replaces the agent by the binary in the nodes' directory of agent packages. " +
+				"The agent gets it over\n" +
+				"the bus and tries it first. If the new binary does not reach the bus, the old one continues, " +
+				"and the change fails\n" +
 				"with the reason. An agent that has this binary already is left alone.",
-			example: "  muster machine upgrade-agent web1 --wait -O acme -E Dev\n  muster machine show web1 -o yaml      # see agentVersion",
+			example: "  muster machine upgrade-agent web1 --wait -O acme -E Dev\n" +
+				"  muster machine show web1 -o yaml      # see agentVersion",
 			flags: func(f *pflag.FlagSet) {
 				f.Duration("trial", 2*time.Minute, "how long the new binary may take to reach the bus")
-			}},
-		{use: "reenroll HOST", short: "Print the line with which a reinstalled machine becomes its host again", route: "host.machine.reenroll", send: printInstallLine, flags: tokenOnlyFlag,
-			long: "The host keeps its changes, settings and applications, and the applications are installed again when the machine\n" +
-				"enrolls. The keys of its present agent are refused at once, and pending changes are canceled. The token works once,\n" +
+			},
+		},
+		{
+			use:   "reenroll HOST",
+			short: "Print the line with which a reinstalled machine becomes its host again",
+			route: "host.machine.reenroll",
+			send:  printInstallLine,
+			flags: tokenOnlyFlag,
+			long: "The host keeps its changes, settings and applications, and the applications are installed again when " +
+				"the machine\n" +
+				"enrolls. The keys of its present agent are refused at once, and pending changes are canceled. " +
+				"The token works once,\n" +
 				"for this host, within a day; run the command again for another.",
-			example: "  muster machine reenroll web1 -O acme -E Dev      # paste the printed line on the machine"},
-		{use: "separate HOST", short: "Separate a host's machine from its copy, and print the token with which it enrolls again", route: "host.machine.separate", send: printToken,
-			long: "If a machine was copied together with its agent's state directory, both have the same identity, and the host gets no\n" +
-				"changes while both run. This command refuses the keys of both. The machine whose agent gets the printed token is the\n" +
-				"host from then on; its pending changes follow, and its applications are installed again. The token is valid for a day;\n" +
-				"run the command again for another. The other machine does nothing until it gets a token of its own and another name.",
-			example: "  muster machine separate web1 -O acme -E Dev > token       # copy it to the token file of the machine that stays\n" +
-				"  muster enroll-token create --token-only -O acme -E Dev > token2      # for the copy, whose agent needs --name web2"},
-		{use: "lock HOST", short: "Protect the machine of a host against being destroyed, stopped and turned off", route: "host.instance.lock"},
+			example: "  muster machine reenroll web1 -O acme -E Dev      # paste the printed line on the machine",
+		},
+		{
+			use:   "separate HOST",
+			short: "Separate a host's machine from its copy, and print the token with which it enrolls again",
+			route: "host.machine.separate",
+			send:  printToken,
+			long: "If a machine was copied together with its agent's state directory, both have the same identity, " +
+				"and the host gets no\n" +
+				"changes while both run. This command refuses the keys of both. " +
+				"The machine whose agent gets the printed token is the\n" +
+				"host from then on; its pending changes follow, and its applications are installed again. " +
+				"The token is valid for a day;\n" +
+				"run the command again for another. The other machine does nothing until it gets a token of its own and " +
+				"another name.",
+			example: "  muster machine separate web1 -O acme -E Dev > token       # copy it to the token file of the machine " +
+				"that stays\n" +
+				"  muster enroll-token create --token-only -O acme -E Dev > token2      # for the copy, " +
+				"whose agent needs --name web2",
+		},
+		{
+			use:   "lock HOST",
+			short: "Protect the machine of a host against being destroyed, stopped and turned off",
+			route: "host.instance.lock",
+		},
 		{use: "unlock HOST", short: "End the protection of a host's machine", route: "host.instance.unlock"},
 		{use: "vnc HOST", short: "Print the VNC address of a host's machine", route: "host.instance.vnc.show", send: console},
-		{use: "token HOST", short: "Print the token with which the agent of a host's new machine enrolls", route: "host.machine.token", send: printToken,
-			example: "  muster machine provision web1 && muster machine token web1 > token\n  muster-agent run --bus amqps://orchestrator:5671 --token-file token"},
-		{use: "image HOST NAME", short: "Create an image of a host's machine", route: "host.instance.create_image", extra: 1, waits: waitsItself, waitHelp: "wait until the image exists", send: onMachine(isIdle),
+		{
+			use:   "token HOST",
+			short: "Print the token with which the agent of a host's new machine enrolls",
+			route: "host.machine.token",
+			send:  printToken,
+			example: "  muster machine provision web1 && muster machine token web1 > token\n" +
+				"  muster-agent run --bus amqps://orchestrator:5671 --token-file token",
+		},
+		{
+			use:      "image HOST NAME",
+			short:    "Create an image of a host's machine",
+			route:    "host.instance.create_image",
+			extra:    1,
+			waits:    waitsItself,
+			waitHelp: "wait until the image exists",
+			send:     onMachine(isIdle),
 			flags: func(f *pflag.FlagSet) {
 				f.Bool("distribution", false, "create a distribution with this name, too")
 				f.StringArray("setting", nil, "KEY=VALUE of an image parameter of the platform's driver; may be repeated")
 			},
-			request: image},
+			request: image,
+		},
 	}
 }
 
@@ -86,12 +163,27 @@ func powerCommands() (all []command) {
 		verb, short string
 		state       model.InstanceState
 	}{
-		{"start", "Start the machine of a host", model.InstanceRunning}, {"pause", "Pause the machine of a host", model.InstancePaused},
-		{"resume", "Resume the paused machine of a host", model.InstanceRunning}, {"stop", "Shut down the machine of a host", model.InstanceStopped},
-		{"off", "Turn off the machine of a host, at once", model.InstanceStopped}, {"reboot", "Reboot the machine of a host through its platform; see also muster host reboot", model.InstanceRunning},
+		{"start", "Start the machine of a host", model.InstanceRunning},
+		{"pause", "Pause the machine of a host", model.InstancePaused},
+		{"resume", "Resume the paused machine of a host", model.InstanceRunning},
+		{"stop", "Shut down the machine of a host", model.InstanceStopped},
+		{"off", "Turn off the machine of a host, at once", model.InstanceStopped}, {
+			"reboot",
+			"Reboot the machine of a host through its platform; see also muster host reboot",
+			model.InstanceRunning,
+		},
 	} {
-		all = append(all, command{use: power.verb + " HOST", short: power.short, route: powerRoute(power.verb), waits: waitsItself, waitHelp: "wait until it is done", timeout: 20 * time.Minute,
-			send: onMachine(func(m machine) (bool, error) { return !m.working() && m.instance.State == power.state, m.failure() })})
+		all = append(all, command{
+			use:      power.verb + " HOST",
+			short:    power.short,
+			route:    powerRoute(power.verb),
+			waits:    waitsItself,
+			waitHelp: "wait until it is done",
+			timeout:  20 * time.Minute,
+			send: onMachine(func(m machine) (bool, error) {
+				return !m.working() && m.instance.State == power.state, m.failure()
+			}),
+		})
 	}
 	return all
 }
@@ -132,7 +224,11 @@ func provision(s *session, op *client.Op) error {
 
 func image(s *session, op *client.Op) error {
 	settings, err := s.pairs("setting")
-	img := model.Image{Name: s.args[1], CreateDistribution: model.LooseBool(s.on("distribution")), Settings: []model.Setting{}}
+	img := model.Image{
+		Name:               s.args[1],
+		CreateDistribution: model.LooseBool(s.on("distribution")),
+		Settings:           []model.Setting{},
+	}
 	for _, p := range settings {
 		value, err := json.Marshal(p.Value)
 		if err != nil {
@@ -196,7 +292,8 @@ func (m machine) failure() error {
 
 func isIdle(m machine) (bool, error) { return !m.working(), m.failure() }
 
-// isReady also waits for the driver: the agent can enroll before its last call has returned, and until then other work is refused.
+// isReady also waits for the driver: the agent can enroll before its last call has returned, and until then other work
+// is refused.
 func isReady(m machine) (bool, error) {
 	if m.host.State != model.HostError {
 		return m.host.State == model.HostReady && !m.working(), nil

@@ -22,7 +22,11 @@ func TestWaitForAMachineSaysHowItEnded(t *testing.T) {
 	defer server.Close()
 	sh := &shell{t: t, dir: t.TempDir()}
 	sh.env = map[string]string{
-		"MUSTER_API": server.URL + "/api", "MUSTER_USER": "u", "MUSTER_PASSWORD_FILE": sh.file("pw", "x"), "XDG_CONFIG_HOME": sh.dir, "MUSTER_ORGANIZATION": "o",
+		"MUSTER_API":           server.URL + "/api",
+		"MUSTER_USER":          "u",
+		"MUSTER_PASSWORD_FILE": sh.file("pw", "x"),
+		"XDG_CONFIG_HOME":      sh.dir,
+		"MUSTER_ORGANIZATION":  "o",
 	}
 	for line, want := range map[string]string{
 		"start h":                     "requested: start machine",

@@ -52,7 +52,8 @@ func stepLine(e model.MachineEntry) string {
 	for n, line := range lines {
 		lines[n] = strings.TrimSpace(oneLine(line))
 	}
-	return strings.TrimSpace(fmt.Sprintf("%s  %-9s %-9s %7s  %s", readableTime(model.FormatTime(e.Start)), e.Step, e.Result, took, strings.Join(lines, "\n    ")))
+	return strings.TrimSpace(fmt.Sprintf("%s  %-9s %-9s %7s  %s",
+		readableTime(model.FormatTime(e.Start)), e.Step, e.Result, took, strings.Join(lines, "\n    ")))
 }
 
 // isPassing reports whether an error may end with the election of a leader or the restart of a node.
@@ -79,7 +80,8 @@ func provisionAndFollow(s *session, op client.Op) error {
 		for _, problem := range refusal.Messages {
 			s.note("- %s", oneLine(problem))
 		}
-		return model.Errorf(refusal.Code, "host %s has these %d problems; nothing was created", op.Params["host"], len(refusal.Messages))
+		return model.Errorf(refusal.Code, "host %s has these %d problems; nothing was created",
+			op.Params["host"], len(refusal.Messages))
 	}
 	return err
 }

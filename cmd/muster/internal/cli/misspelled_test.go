@@ -7,7 +7,8 @@ import (
 	"testing"
 )
 
-// TestMisspelledFieldIsRefused checks that a document with a misspelled field is refused, since the server would ignore the field.
+// TestMisspelledFieldIsRefused checks that a document with a misspelled field is refused, since the server would ignore
+// the field.
 func TestMisspelledFieldIsRefused(t *testing.T) {
 	t.Parallel()
 	sh := newShell(t).seed()
@@ -15,15 +16,21 @@ func TestMisspelledFieldIsRefused(t *testing.T) {
 	if err := os.MkdirAll(filepath.Join(dir, "applications", "slip"), 0o700); err != nil {
 		t.Fatal(err)
 	}
-	for name, text := range map[string]string{"definition.json": `{"name": "acme"}`, "applications/slip/definition.json": `{"name": "slip", "packges": [{"name": "nginx"}]}`} {
+	for name, text := range map[string]string{
+		"definition.json":                   `{"name": "acme"}`,
+		"applications/slip/definition.json": `{"name": "slip", "packges": [{"name": "nginx"}]}`,
+	} {
 		if err := os.WriteFile(filepath.Join(dir, name), []byte(text), 0o600); err != nil {
 			t.Fatal(err)
 		}
 	}
 	for line, want := range map[string]string{
-		"host create slip -E Dev -f " + sh.file("slip.yaml", "descriptoin: a host"):                      `slip.yaml: there is no field "descriptoin": is "description" meant?`,
-		"application create slip -f " + sh.file("app.yaml", "files: [{name: a, path: /a, tmplate: {}}]"): `is "template" meant?`,
-		"application update web -f " + sh.file("more.yaml", "handlres: []"):                              `is "handlers" meant?`,
+		"host create slip -E Dev -f " + sh.file("slip.yaml",
+			"descriptoin: a host"): `slip.yaml: there is no field "descriptoin": is "description" meant?`,
+		"application create slip -f " +
+			sh.file("app.yaml", "files: [{name: a, path: /a, tmplate: {}}]"): `is "template" meant?`,
+		"application update web -f " +
+			sh.file("more.yaml", "handlres: []"): `is "handlers" meant?`,
 		"apply -f " + dir: `application slip in ` + dir + `: there is no field "packges": is "packages" meant?`,
 	} {
 		if _, errs, code := sh.run(line); code != exitUsage || !strings.Contains(errs, want) {

@@ -22,10 +22,12 @@ type noun struct {
 	level func(s *session) (string, error) // returns the level of the objects from the flags; nil if there is only one
 }
 
-// nounCommands returns the top-level commands of types. Types that belong neither to an organization nor to an environment are
-// subcommands of their owner. Some others are subcommands of a related command.
+// nounCommands returns the top-level commands of types. Types that belong neither to an organization nor to an
+// environment are subcommands of their owner. Some others are subcommands of a related command.
 func nounCommands() []command {
-	related := []string{"flavor", "hostgroup", "invitation", "machine", "orchestration", "pipeline", "quota", "role", "webhook"}
+	related := []string{
+		"flavor", "hostgroup", "invitation", "machine", "orchestration", "pipeline", "quota", "role", "webhook",
+	}
 	var all []command
 	for _, t := range types() {
 		owner, _ := model.TypeNamed(t.Owner)
@@ -82,11 +84,33 @@ func (n noun) verbs() []command {
 	all := []command{
 		{use: "list", short: "List the " + many, list: true, columns: cols},
 		{use: "show " + name, short: "Show " + one, columns: cols, flags: showFlags},
-		{use: "create [" + name + "]", short: "Create " + one, extra: 1, run: n.write("create"), flags: n.flags, waits: waits},
-		{use: "update [" + name + "]", short: "Change the given fields of " + one, long: updateHelp, run: n.write("update"), flags: n.flags, waits: waits},
+		{
+			use:   "create [" + name + "]",
+			short: "Create " + one,
+			extra: 1,
+			run:   n.write("create"),
+			flags: n.flags,
+			waits: waits,
+		},
+		{
+			use:   "update [" + name + "]",
+			short: "Change the given fields of " + one,
+			long:  updateHelp,
+			run:   n.write("update"),
+			flags: n.flags,
+			waits: waits,
+		},
 		{use: "delete " + name, short: "Delete " + one, waits: waits},
-		{use: "clone " + name + " NEW-NAME", short: "Copy " + one + ", with another name", extra: 1, columns: cols,
-			request: func(s *session, op *client.Op) error { op.Query.Set("name", s.args[1]); return nil }},
+		{
+			use:     "clone " + name + " NEW-NAME",
+			short:   "Copy " + one + ", with another name",
+			extra:   1,
+			columns: cols,
+			request: func(s *session, op *client.Op) error {
+				op.Query.Set("name", s.args[1])
+				return nil
+			},
+		},
 		{use: "lock " + name, short: "Refuse changes until it is unlocked"},
 		{use: "unlock " + name, short: "Allow changes again"},
 	}
@@ -99,9 +123,18 @@ func (n noun) verbs() []command {
 		c.level = n.level
 		kept = append(kept, c)
 	}
-	if n.has("show") && n.has("update") && routeNamed(n.Route+".show", "").Response == routeNamed(n.Route+".update", "").Body {
-		kept = append(kept, command{use: "edit " + name, short: "Change " + one + " in an editor", long: editHelp, route: n.Route + ".update", level: n.level, run: n.edit, waits: waits,
-			secrets: routeNamed(n.Route+".show", "").MasksSecrets()})
+	if n.has("show") && n.has("update") &&
+		routeNamed(n.Route+".show", "").Response == routeNamed(n.Route+".update", "").Body {
+		kept = append(kept, command{
+			use:     "edit " + name,
+			short:   "Change " + one + " in an editor",
+			long:    editHelp,
+			route:   n.Route + ".update",
+			level:   n.level,
+			run:     n.edit,
+			waits:   waits,
+			secrets: routeNamed(n.Route+".show", "").MasksSecrets(),
+		})
 	}
 	if n.Picture {
 		kept = append(kept, n.picture())
@@ -112,7 +145,11 @@ func (n noun) verbs() []command {
 // words returns what the help calls one object, with its article, and several.
 func (n noun) words() (one, many string) {
 	word := cmp.Or(map[string]string{
-		"enroll-token": "enrollment token", "git": "Git repository", "hostgroup": "host group", "key": "application key", "machine": "operation",
+		"enroll-token": "enrollment token",
+		"git":          "Git repository",
+		"hostgroup":    "host group",
+		"key":          "application key",
+		"machine":      "operation",
 		"notification": "channel",
 	}[n.Command.Noun], n.Command.Noun)
 	one = "a " + word
@@ -147,8 +184,8 @@ func (n noun) flags(f *pflag.FlagSet) {
 	}
 }
 
-// write returns a function that creates or updates an object. The document comes from a file, flags replace its fields, and the
-// argument is its name.
+// write returns a function that creates or updates an object. The document comes from a file, flags replace its fields,
+// and the argument is its name.
 func (n noun) write(verb string) func(s *session) error {
 	return func(s *session) error {
 		doc, err := n.document(s, verb)
@@ -187,7 +224,8 @@ func (n noun) write(verb string) func(s *session) error {
 		if verb == "update" && n.Name == "application" && s.text("file") != "" {
 			op.Query = withParam(op.Query, "parts")
 		}
-		if verb == "update" && s.peek("wait") == "true" && slices.Contains([]string{"application", "file", "parameter", "setting"}, n.Name) {
+		if verb == "update" && s.peek("wait") == "true" &&
+			slices.Contains([]string{"application", "file", "parameter", "setting"}, n.Name) {
 			return n.updateAndExpect(s, op)
 		}
 		return command{columns: n.Command.Columns}.print(s, op)
@@ -240,8 +278,8 @@ func (n noun) document(s *session, verb string) (map[string]any, error) {
 	return doc, err
 }
 
-// readDocument reads the document in the file of --file, in JSON or YAML. Without the flag it is empty. It refuses parts that
-// the route would not use, and masks that would become the secrets of a new object.
+// readDocument reads the document in the file of --file, in JSON or YAML. Without the flag it is empty. It refuses
+// parts that the route would not use, and masks that would become the secrets of a new object.
 func (s *session) readDocument(route string) (map[string]any, error) {
 	path := s.text("file")
 	if path == "" {
@@ -264,7 +302,8 @@ func (s *session) readDocument(route string) (map[string]any, error) {
 		return nil, usagef("%s: %s", path, strings.Join(unused, "; "))
 	}
 	if masked := archive.MaskedFields("", doc); masked != nil && !row.IsUpdate() {
-		return nil, usagef("%s has a mask in place of %s: write the secret there, or get the document with --show-secrets", path, strings.Join(masked, ", "))
+		return nil, usagef("%s has a mask in place of %s: write the secret there, or get the document with --show-secrets",
+			path, strings.Join(masked, ", "))
 	}
 	return doc.Map(), nil
 }
@@ -273,10 +312,29 @@ func (s *session) readDocument(route string) (map[string]any, error) {
 func (n noun) picture() command {
 	level := func(*session) (string, error) { return n.Name, nil }
 	one, _ := n.words()
-	return command{use: "thumb", short: "The picture of " + one, sub: []command{
-		{use: "upload " + n.Command.Argument + " PATH", short: "Upload its picture (- reads standard input)", route: "thumb.set", level: level, extra: 1, send: upload},
-		{use: "download " + n.Command.Argument + " PATH", short: "Write its picture to a path (- writes standard output)", route: "thumb.show", level: level, extra: 1, raw: true, send: download},
-	}}
+	return command{
+		use:   "thumb",
+		short: "The picture of " + one,
+		sub: []command{
+			{
+				use:   "upload " + n.Command.Argument + " PATH",
+				short: "Upload its picture (- reads standard input)",
+				route: "thumb.set",
+				level: level,
+				extra: 1,
+				send:  upload,
+			},
+			{
+				use:   "download " + n.Command.Argument + " PATH",
+				short: "Write its picture to a path (- writes standard output)",
+				route: "thumb.show",
+				level: level,
+				extra: 1,
+				raw:   true,
+				send:  download,
+			},
+		},
+	}
 }
 
 // upload sends the file in the last argument.

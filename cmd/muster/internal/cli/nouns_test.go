@@ -171,7 +171,8 @@ func TestWaitAndExitCodes(t *testing.T) {
 	stop()
 	last := strings.Fields(sh.ok("change list --all --host web1 -o name"))
 	num := last[len(last)-1]
-	if got := sh.ok("change show " + num + " --host web1"); !strings.Contains(got, "ERROR") || !strings.Contains(got, "no such user") {
+	if got := sh.ok("change show " + num + " --host web1"); !strings.Contains(got, "ERROR") ||
+		!strings.Contains(got, "no such user") {
 		t.Errorf("the failed change: %s", got)
 	}
 	_, _, code = sh.run("change wait --after 0 --host web1")
@@ -226,9 +227,14 @@ func TestWaitAndExitCodes(t *testing.T) {
 
 func TestExitCodeOfErrors(t *testing.T) {
 	for code, err := range map[int]error{
-		exitDone: nil, exitFailed: errors.New("x"), exitTasksFailed: fmt.Errorf("w: %w", failedError(2, "task")), exitWaitOver: timeoutError(time.Second, "muster change list"),
-		exitConflict: model.Errorf(model.Conflict, "x"), exitUsage: usagef("x"), exitUnreachable: &client.UnreachableError{URL: "u", Err: errors.New("x")},
-		exitNotAllowed: model.Errorf(model.Forbidden, "x"),
+		exitDone:        nil,
+		exitFailed:      errors.New("x"),
+		exitTasksFailed: fmt.Errorf("w: %w", failedError(2, "task")),
+		exitWaitOver:    timeoutError(time.Second, "muster change list"),
+		exitConflict:    model.Errorf(model.Conflict, "x"),
+		exitUsage:       usagef("x"),
+		exitUnreachable: &client.UnreachableError{URL: "u", Err: errors.New("x")},
+		exitNotAllowed:  model.Errorf(model.Forbidden, "x"),
 	} {
 		if got := exitStatus(err); got != code {
 			t.Errorf("%v: exit %d, want %d", err, got, code)
@@ -284,10 +290,12 @@ func TestConcurrentGroupChangesAreAllKept(t *testing.T) {
 		})
 	}
 	jobs.Wait()
-	if got := sh.ok("group show users -o jsonpath={.users[*].username}"); !slices.Equal(slices.Sorted(slices.Values(strings.Fields(got))), want) {
+	if got := sh.ok("group show users -o jsonpath={.users[*].username}"); !slices.Equal(
+		slices.Sorted(slices.Values(strings.Fields(got))), want) {
 		t.Errorf("members: %q, want %q", got, want)
 	}
-	if _, errs, code := sh.run("group remove users user0"); code != exitFailed || !strings.Contains(errs, `"user0" is not in the group`) {
+	if _, errs, code := sh.run("group remove users user0"); code != exitFailed ||
+		!strings.Contains(errs, `"user0" is not in the group`) {
 		t.Errorf("removing nobody: exit %d, %s", code, errs)
 	}
 }
@@ -306,7 +314,10 @@ func TestSettingsAreRenderedAsTyped(t *testing.T) {
 		}
 		return sh.ok("host render web1 web motd -E Dev")
 	}
-	for _, v := range []string{"3.10", "3.1", "8080", "-5", "0", "-0", "007", "+1", "1.0", "1e3", "12345678e9", "12345678901234567890123", "0.1234567890123456789", "null", `"x"`, " 5", "5 ", "1_000", "0x1f", "nan", "", "a b", "{", "[1,"} {
+	for _, v := range []string{
+		"3.10", "3.1", "8080", "-5", "0", "-0", "007", "+1", "1.0", "1e3", "12345678e9", "12345678901234567890123",
+		"0.1234567890123456789", "null", `"x"`, " 5", "5 ", "1_000", "0x1f", "nan", "", "a b", "{", "[1,",
+	} {
 		if got := render("--", "v", v); got != v {
 			t.Errorf("%q is rendered as %q", v, got)
 		}
@@ -322,7 +333,8 @@ func TestSettingsAreRenderedAsTyped(t *testing.T) {
 	}
 	sh.file("text.ftl", "${v}")
 	sh.ok("file upload motd " + text + " --application web")
-	sh.ok("parameter create V -f " + sh.file("v.yaml", "key: v\nvalue: !!float 1.50\nschema: {type: string}") + " --application web")
+	sh.ok("parameter create V -f " + sh.file("v.yaml", "key: v\nvalue: !!float 1.50\nschema: {type: string}") +
+		" --application web")
 	sh.ok("setting delete v -E Dev")
 	if got := sh.ok("host render web1 web motd -E Dev"); got != "1.50" {
 		t.Errorf("the default 1.50 of a string is rendered as %q", got)
@@ -349,12 +361,14 @@ func TestNewValueKeepsTheSchema(t *testing.T) {
 	}
 }
 
-// The environment of a variable or a login counts for settings and groups as it does for hosts, and writes say where they wrote.
+// The environment of a variable or a login counts for settings and groups as it does for hosts, and writes say where
+// they wrote.
 func TestEnvironmentOfAVariableCounts(t *testing.T) {
 	t.Parallel()
 	sh := newShell(t).seed()
 	sh.env["MUSTER_ENVIRONMENT"] = "Dev"
-	sh.ok("setting create word --no-environment -f " + sh.file("word.yaml", "value: hunter1\nschema: {type: string, secret: true}"))
+	sh.ok("setting create word --no-environment -f " +
+		sh.file("word.yaml", "value: hunter1\nschema: {type: string, secret: true}"))
 	sh.ok("parameter create A -f " + sh.file("a.yaml", "key: a") + " --application web")
 	sh.ok("parameter create B -f " + sh.file("b.yaml", "key: b") + " --application web")
 	sh.ok("parameter create C -f " + sh.file("c.yaml", "key: c") + " --application web")

@@ -31,23 +31,40 @@ func (n noun) runCommands() []command {
 		return c
 	}
 	control := func(verb, route, short string) command {
-		return command{use: verb + " " + name + " [ID]", short: short, long: short + ".\nWithout an ID, it means the newest run.",
-			route: n.Route + ".contexts." + route, run: func(s *session) error { return n.controlRun(s, route) }}
+		return command{
+			use:   verb + " " + name + " [ID]",
+			short: short,
+			long:  short + ".\nWithout an ID, it means the newest run.",
+			route: n.Route + ".contexts." + route,
+			run:   func(s *session) error { return n.controlRun(s, route) },
+		}
 	}
-	start := waiting(command{use: "run " + name, short: "Start a run", route: n.Route + ".run", run: n.startRun,
-		long:    "Start a run of the " + one + " as it is now: later edits do not change the run. --dry-run lists the steps of each host.\n\n" + runExitHelp,
-		example: prefix + " run upgrade --dry-run\n" + prefix + " run upgrade --wait"})
+	start := waiting(command{
+		use:   "run " + name,
+		short: "Start a run",
+		route: n.Route + ".run",
+		run:   n.startRun,
+		long: "Start a run of the " + one +
+			" as it is now: later edits do not change the run. --dry-run lists the steps of each host.\n\n" + runExitHelp,
+		example: prefix + " run upgrade --dry-run\n" + prefix + " run upgrade --wait",
+	})
 	restart := waiting(control("continue", "restart", "Continue a run at the step that has failed"))
 	restart.flags = func(f *pflag.FlagSet) {
 		f.Bool("skip", false, "leave out what has failed, or the host that the run waits for")
 	}
 	restart.example = prefix + " continue upgrade --wait\n" + prefix + " continue upgrade 3f9a1c07b2e4 --skip"
-	show := waiting(command{use: "runs " + name + " [ID]", short: "List its runs, or show one step by step", route: n.Route + ".contexts.show", run: n.showRuns,
+	show := waiting(command{
+		use:     "runs " + name + " [ID]",
+		short:   "List its runs, or show one step by step",
+		route:   n.Route + ".contexts.show",
+		run:     n.showRuns,
 		long:    "List its runs, or show one step by step. Without an ID, --wait follows the newest.\n\n" + runExitHelp,
-		example: prefix + " runs upgrade\n" + prefix + " runs upgrade 3f9a1c07b2e4\n" + prefix + " runs upgrade --wait"})
+		example: prefix + " runs upgrade\n" + prefix + " runs upgrade 3f9a1c07b2e4\n" + prefix + " runs upgrade --wait",
+	})
 	if n.Name == "pipeline" {
 		return []command{start, show, restart, control("pause", "pause", "Begin nothing more until the run is resumed"),
-			waiting(control("resume", "resume", "Continue a paused run")), control("cancel", "cancel", "End a run; nothing is undone")}
+			waiting(control("resume", "resume", "Continue a paused run")),
+			control("cancel", "cancel", "End a run; nothing is undone")}
 	}
 	start.long += "\nA run is a rollout: muster rollout pause, resume, cancel and output take its ID."
 	start.example += "\n" + prefix + " run upgrade --host Prod/web1 --wait"
@@ -55,11 +72,17 @@ func (n noun) runCommands() []command {
 		f.String("host", "", "run it only on this `HOST` (or ENVIRONMENT/HOST)")
 		waveFlags(f)
 	}
-	list := command{use: "list", short: "List the orchestrations", route: n.Route + ".list", list: true, columns: n.Command.Columns,
+	list := command{
+		use:     "list",
+		short:   "List the orchestrations",
+		route:   n.Route + ".list",
+		list:    true,
+		columns: n.Command.Columns,
 		flags: func(f *pflag.FlagSet) {
 			f.String("host", "", "only those that this `HOST` (or ENVIRONMENT/HOST) is in")
 		},
-		request: func(s *session, op *client.Op) error { return s.onHostOfFlag(op, "host.orchestrations.list") }}
+		request: func(s *session, op *client.Op) error { return s.onHostOfFlag(op, "host.orchestrations.list") },
+	}
 	return []command{list, start, show, restart}
 }
 
@@ -93,8 +116,8 @@ func (n noun) startRun(s *session) error {
 	return n.callRun(s, op)
 }
 
-// refreshPatchedHosts makes the hosts on which a run installs updates fetch their package index, as muster host patch does. only is a selector
-// that replaces the hosts of an orchestration, or "".
+// refreshPatchedHosts makes the hosts on which a run installs updates fetch their package index, as muster host patch
+// does. only is a selector that replaces the hosts of an orchestration, or "".
 func (n noun) refreshPatchedHosts(s *session, org, only string) error {
 	steps := []model.Step{{Orchestration: s.args[0]}}
 	if n.Name == "pipeline" {
@@ -110,7 +133,9 @@ func (n noun) refreshPatchedHosts(s *session, org, only string) error {
 	var selectors []string
 	for _, step := range slices.DeleteFunc(steps, func(step model.Step) bool { return step.Orchestration == "" }) {
 		o, err := s.cl.GetOrchestration(s.ctx, org, step.Orchestration, client.WithObfuscate(true))
-		if err != nil || !slices.ContainsFunc(o.Operations, func(op model.Operation) bool { return op.Action == model.OperationPatch }) {
+		if err != nil || !slices.ContainsFunc(o.Operations, func(op model.Operation) bool {
+			return op.Action == model.OperationPatch
+		}) {
 			continue
 		}
 		if len(step.Hostgroups) > 0 {
@@ -144,7 +169,8 @@ func (n noun) runOp(s *session, verb string) (client.Op, error) {
 			return op, err
 		}
 		if len(runs) == 0 {
-			return op, model.Errorf(model.NotFound, "%s %q has no run: start one with muster rollout %[1]s run", n.Command.Noun, args[0])
+			return op, model.Errorf(model.NotFound, "%s %q has no run: start one with muster rollout %[1]s run",
+				n.Command.Noun, args[0])
 		}
 		args = []string{args[0], runs[0].UUID}
 	}
@@ -208,7 +234,8 @@ func (n noun) showRuns(s *session) error {
 	if s.whole() {
 		return s.printDocument(run.raw)
 	}
-	if err := printStructs(s, steps, columns("WHERE", "where", "STEP", "title", "STATE", "state", "REASON", "reason", "ERROR", "error")); err != nil {
+	if err := printStructs(s, steps,
+		columns("WHERE", "where", "STEP", "title", "STATE", "state", "REASON", "reason", "ERROR", "error")); err != nil {
 		return err
 	}
 	f.noteEnd(run)

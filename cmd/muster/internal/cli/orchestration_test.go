@@ -72,15 +72,18 @@ func TestMistakeInAnOrchestrationOrPipelineNamesItsLine(t *testing.T) {
 		{"orderedHostGroup: [second, first]", "query: 'app:web ('", ":18: this is no selector"},
 		{"host: Dev/h00", "host: h00", `:21: host: write "h00" as ENVIRONMENT/HOST`},
 		{"_host.name", "_host.ip", ":21: orchestration roll: operation 1: ${_host.ip} is unknown"},
-		{"action: patch", "action: pach", `:22: orchestrations.roll.applicationsOperations[1].action: "pach" is not allowed: did you mean "patch"?`},
-		{"action: patch", "position: 7, action: patch", ":22: orchestrations.roll.applicationsOperations[1].position: unknown key"},
+		{"action: patch", "action: pach",
+			`:22: orchestrations.roll.applicationsOperations[1].action: "pach" is not allowed: did you mean "patch"?`},
+		{"action: patch", "position: 7, action: patch",
+			":22: orchestrations.roll.applicationsOperations[1].position: unknown key"},
 		{"reboot: if-needed", "argv: [x]", ":22: orchestration roll: operation 2: the action patch has no field argv"},
 		{"application: web,", "application: wbe,", `:23: the site has no application "wbe"`},
 		{"webhook: tests", "webhook: chat", `:29: the site has no webhook "chat": add it to webhooks`},
 		{"name: c, orchestration: roll", "name: c", `:31: pipeline release: step "c": give either orchestration or webhook`},
 	} {
 		e := sh.writeSite("muster.yaml", shopFile+strings.Replace(proceduresFile, mistake[0], mistake[1], 1))
-		if _, errs, code := e.run("validate " + e.folder); code == exitDone || !strings.Contains(errs, "muster.yaml"+mistake[2]) {
+		if _, errs, code := e.run("validate " + e.folder); code == exitDone ||
+			!strings.Contains(errs, "muster.yaml"+mistake[2]) {
 			t.Errorf("%s: exit %d, %s", mistake[1], code, errs)
 		}
 	}

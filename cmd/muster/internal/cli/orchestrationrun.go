@@ -32,7 +32,8 @@ func (d *runDocument) UnmarshalJSON(text []byte) error {
 	return json.Unmarshal(text, (*plain)(d))
 }
 
-// runStep is a line in the progress of a run: an operation on a host, a step of a pipeline, or a host that was left out.
+// runStep is a line in the progress of a run: an operation on a host, a step of a pipeline, or a host that was left
+// out.
 type runStep struct {
 	Where string `json:"where"`
 	Title string `json:"title"`
@@ -53,7 +54,9 @@ func hostSteps(prefix string, run runDocument) (steps []runStep) {
 		where := prefix + h.CanonicalName
 		explained := false
 		for i, op := range h.Operations {
-			steps = append(steps, runStep{where, fmt.Sprintf("%d/%d %s", i+1, len(h.Operations), op.Title), op.Progress, run.UUID, h.CanonicalName})
+			steps = append(steps, runStep{
+				where, fmt.Sprintf("%d/%d %s", i+1, len(h.Operations), op.Title), op.Progress, run.UUID, h.CanonicalName,
+			})
 			explained = explained || (op.State == h.State && op.Error+op.Reason != "")
 		}
 		if h.Error+h.Reason != "" && !explained {
@@ -99,7 +102,8 @@ func (f *runFollower) summary(run runDocument) string {
 		counts[state]++
 	}
 	parts := map[string]string{"orchestration": "hosts", "pipeline": "steps"}[f.noun.Name]
-	text := fmt.Sprintf("run %s of %s %s: %s; %d of %d %s succeeded", f.id, f.noun.Command.Noun, f.name, run.State, counts[model.RolloutSucceeded], len(states), parts)
+	text := fmt.Sprintf("run %s of %s %s: %s; %d of %d %s succeeded",
+		f.id, f.noun.Command.Noun, f.name, run.State, counts[model.RolloutSucceeded], len(states), parts)
 	for _, state := range []model.RolloutState{model.RolloutFailed, model.RolloutCanceled, model.RolloutSkipped} {
 		if counts[state] > 0 {
 			text += fmt.Sprintf(", %d %s", counts[state], state)
@@ -109,7 +113,8 @@ func (f *runFollower) summary(run runDocument) string {
 }
 
 func (f *runFollower) get(ctx context.Context, t model.Type, name, id string) (run runDocument, err error) {
-	err = f.s.cl.Call(ctx, client.Op{Name: t.Route + ".contexts.show", Params: map[string]string{"org": f.org, t.Param: name, "ctx": id}}, &run)
+	err = f.s.cl.Call(ctx,
+		client.Op{Name: t.Route + ".contexts.show", Params: map[string]string{"org": f.org, t.Param: name, "ctx": id}}, &run)
 	return run, err
 }
 
@@ -131,7 +136,8 @@ func (f *runFollower) fetch(ctx context.Context) (runDocument, []runStep, error)
 			if step.Webhook != "" {
 				title = "webhook " + step.Webhook
 			}
-			steps = append(append(steps, hostSteps(where+": ", inner)...), runStep{Where: where, Title: title, Progress: step.Progress})
+			steps = append(append(steps, hostSteps(where+": ", inner)...),
+				runStep{Where: where, Title: title, Progress: step.Progress})
 		}
 	}
 	return run, steps, nil
@@ -153,8 +159,8 @@ func (f *runFollower) runOfStep(ctx context.Context, step model.StepContext) (ru
 	return run, err
 }
 
-// follow prints each step when it ends, until the run ends or stops, and returns the outcome as an error. While no node responds or
-// leads, it tries again.
+// follow prints each step when it ends, until the run ends or stops, and returns the outcome as an error. While no node
+// responds or leads, it tries again.
 func (f *runFollower) follow() error {
 	f.succeeded = map[string]runDocument{}
 	f.printed = map[string]bool{}
@@ -182,7 +188,8 @@ func (f *runFollower) follow() error {
 	})
 }
 
-// printProgress prints once each step that has ended, and why the run waits if that lasts. It returns what is under way.
+// printProgress prints once each step that has ended, and why the run waits if that lasts. It returns what is under
+// way.
 func (f *runFollower) printProgress(ctx context.Context, run runDocument, steps []runStep) (now string) {
 	running := ""
 	waits := ""
@@ -197,7 +204,8 @@ func (f *runFollower) printProgress(ctx context.Context, run runDocument, steps 
 			if step.Reason != "" && running == "" {
 				waits = cmp.Or(waits, step.String())
 			}
-		case step.rollout != "" && step.Started == "", f.printed[key]: // the line of a host says why its operations did not begin
+		case step.rollout != "" && step.Started == "", f.printed[key]:
+			// The line of a host says why its operations did not begin.
 		default:
 			f.printed[key] = true
 			f.s.note("%s", step)
@@ -255,7 +263,9 @@ func (f *runFollower) finish(run runDocument) error {
 	switch {
 	case run.Status != model.RunStopped:
 		return &statusError{status: exitTasksFailed, err: errors.New("the run has not completed")}
-	case run.Stages == nil && !slices.ContainsFunc(run.HostQueues, func(h model.HostQueue) bool { return h.State == model.RolloutSucceeded }):
+	case run.Stages == nil && !slices.ContainsFunc(run.HostQueues, func(h model.HostQueue) bool {
+		return h.State == model.RolloutSucceeded
+	}):
 		return &statusError{status: exitTasksFailed, err: errors.New("it has completed on no host")}
 	}
 	return nil

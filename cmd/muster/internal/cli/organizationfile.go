@@ -19,19 +19,25 @@ import (
 )
 
 func organizationExport() command {
-	return command{use: "export ORGANIZATION", short: "Write an organization to one file", run: exportOrganization, raw: true,
+	return command{
+		use:   "export ORGANIZATION",
+		short: "Write an organization to one file",
+		run:   exportOrganization,
+		raw:   true,
 		long: `Write a consistent copy of an organization to one file: everything that describes it, with
 files, settings, and the members of its groups. Machines, changes, drift, application keys and tokens are not exported.
 The file is an archive of the folder of muster export: tar --zstd -xf unpacks it for muster diff and muster apply.
 
 Secrets are only exported if they are encrypted, with a passphrase or with age public keys. The file is created with mode 0600 once
 it is complete and checked. This needs an administrator of the organization.`,
-		example: "  muster organization export acme --file acme.muster --passphrase-file /run/pass\n  muster organization export acme --file acme.muster --recipient age1...",
+		example: "  muster organization export acme --file acme.muster --passphrase-file /run/pass\n" +
+			"  muster organization export acme --file acme.muster --recipient age1...",
 		flags: func(f *pflag.FlagSet) {
 			f.StringP("file", "f", "", "file to write, or - for the standard output; an existing file is replaced")
 			f.String("passphrase-file", "", "file with the passphrase that encrypts the secrets, at least 12 characters")
 			f.StringArray("recipient", nil, "age public key that encrypts the secrets; may be repeated")
-		}}
+		},
+	}
 }
 
 func exportOrganization(s *session) (err error) {
@@ -68,7 +74,8 @@ func exportOrganization(s *session) (err error) {
 	return err
 }
 
-// checkArchive reads an archive from the beginning, and seeks back. It returns the number of secrets that the archive does not have.
+// checkArchive reads an archive from the beginning, and seeks back. It returns the number of secrets that the archive
+// does not have.
 func checkArchive(f *os.File) (left int, err error) {
 	if _, err := f.Seek(0, io.SeekStart); err != nil {
 		return 0, fmt.Errorf("reading the file: %w", err)
@@ -134,19 +141,24 @@ func (s *session) openArchive(path string) (f *os.File, closeFile func(), err er
 }
 
 func organizationImport() command {
-	return command{use: "import FILE", short: "Create an organization from a file that export wrote, or from a folder", run: importOrganization,
+	return command{
+		use:   "import FILE",
+		short: "Create an organization from a file that export wrote, or from a folder",
+		run:   importOrganization,
 		long: `Create an organization from a file that muster organization export wrote, in this cluster or another, with its name or a
 new one. FILE may also be a folder: an unpacked file, or the result of muster export.
 
 The organization is invisible until the import is complete, and is deleted after an error. Identifiers and access keys are
 new. Members of groups are users with the same names; unknown names become invitations. Secrets that are not in the file, or
 cannot be decrypted, are listed, and must be set again. This needs an administrator of the site.`,
-		example: "  muster organization import acme.muster --passphrase-file /run/pass\n  muster organization import acme.muster --name acme-copy\n  muster organization import ./acme",
+		example: "  muster organization import acme.muster --passphrase-file /run/pass\n" +
+			"  muster organization import acme.muster --name acme-copy\n  muster organization import ./acme",
 		flags: func(f *pflag.FlagSet) {
 			f.String("name", "", "name of the new organization (default that of the file)")
 			f.String("passphrase-file", "", "file with the passphrase for the secrets")
 			f.String("identity-file", "", "file of age-keygen with the key for the secrets")
-		}}
+		},
+	}
 }
 
 func importOrganization(s *session) (err error) {
@@ -174,7 +186,8 @@ func importOrganization(s *session) (err error) {
 		return fmt.Errorf("reading the file: %w", err)
 	}
 	m := s.meter(io.Discard, "sent")
-	result, err := s.cl.ImportOrganization(s.ctx, io.TeeReader(f, m), info.Size(), client.WithName(s.text("name")), client.Unseal(key))
+	result, err := s.cl.ImportOrganization(s.ctx, io.TeeReader(f, m), info.Size(),
+		client.WithName(s.text("name")), client.Unseal(key))
 	m.end()
 	if err != nil {
 		return err
@@ -200,7 +213,8 @@ func importOrganization(s *session) (err error) {
 func (s *session) notePaused(paths []string) {
 	if len(paths) > 0 {
 		s.note("paused, so that the copy does not act like the original: %s", oneLine(strings.Join(paths, ", ")))
-		s.note("to start them: muster job update NAME --enabled=true, muster notification webhook update NAME --paused=false, muster notification update NAME --paused=false")
+		s.note("to start them: muster job update NAME --enabled=true, muster notification webhook update NAME " +
+			"--paused=false, muster notification update NAME --paused=false")
 	}
 }
 

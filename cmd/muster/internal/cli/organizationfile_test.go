@@ -73,7 +73,8 @@ func unpack(t *testing.T, archive io.Reader, dir string) {
 	}
 }
 
-// TestOrganizationFileIsAFolder unpacks a file, compares it with the server, and creates an organization from the folder.
+// TestOrganizationFileIsAFolder unpacks a file, compares it with the server, and creates an organization from the
+// folder.
 func TestOrganizationFileIsAFolder(t *testing.T) {
 	t.Parallel()
 	const pass = "a passphrase of some length"

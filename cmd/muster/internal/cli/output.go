@@ -319,7 +319,8 @@ func firstOf(m map[string]any, names ...string) any {
 	return nil
 }
 
-// oneLine removes newlines, tabs and control characters from a string, with which names from other users could manipulate the terminal.
+// oneLine removes newlines, tabs and control characters from a string, with which names from other users could
+// manipulate the terminal.
 func oneLine(s string) string {
 	return strings.Map(func(r rune) rune {
 		if r < ' ' || (r >= 0x7f && r < 0xa0) {

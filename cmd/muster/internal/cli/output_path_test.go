@@ -72,7 +72,8 @@ func TestOutputFormats(t *testing.T) {
 			t.Errorf("muster %q: %d %q %s, want %q", c.args, code, got, errs, c.want)
 		}
 	}
-	if _, errs, code := sh.run("host list -E Dev -o jsonpath=$["); code != exitUsage || !strings.Contains(errs, "jsonpath") {
+	if _, errs, code := sh.run("host list -E Dev -o jsonpath=$["); code != exitUsage ||
+		!strings.Contains(errs, "jsonpath") {
 		t.Errorf("a wrong path: %d %s", code, errs)
 	}
 }
@@ -92,7 +93,10 @@ func TestFirstSteps(t *testing.T) {
 		t.Errorf("anna is logged in: %s", got)
 	}
 	help := sh.ok("help exit-codes")
-	for _, code := range []int{exitDone, exitFailed, exitDifferences, exitTasksFailed, exitWaitOver, exitConflict, exitUsage, exitUnreachable, exitNotAllowed} {
+	for _, code := range []int{
+		exitDone, exitFailed, exitDifferences, exitTasksFailed, exitWaitOver, exitConflict,
+		exitUsage, exitUnreachable, exitNotAllowed,
+	} {
 		if !strings.Contains(help, fmt.Sprintf("\n%4d   ", code)) {
 			t.Errorf("muster help exit-codes does not list %d: %s", code, help)
 		}
@@ -102,7 +106,9 @@ func TestFirstSteps(t *testing.T) {
 			t.Errorf("muster help %s: %s", topic, got)
 		}
 	}
-	for _, line := range []string{"nonsense", "application thumb nonsense", "host platform nonsense", "template nonsense", "environment list extra"} {
+	for _, line := range []string{
+		"nonsense", "application thumb nonsense", "host platform nonsense", "template nonsense", "environment list extra",
+	} {
 		if _, errs, code := sh.run(line); code != exitUsage || !strings.Contains(errs, "--help") {
 			t.Errorf("muster %s: %d %s", line, code, errs)
 		}

@@ -41,7 +41,10 @@ func TestListPrinter(t *testing.T) {
 
 // Any text is printed as YAML that gives the same text back, here and in programs that read YAML 1.1.
 func TestYAMLOfAnyTextIsReadBack(t *testing.T) {
-	texts := []string{"", " ", "a\n", "\na", " a\n  b\n", "a\r\nb", "a \nb", "\t\n", "3.10", "0644", "1e3", "true", "null", "~", "2026-01-01", "- a", "a: b", "#x", "'", `"`, "\ufeff", "\ufeffa\nb", "é\u0301"}
+	texts := []string{
+		"", " ", "a\n", "\na", " a\n  b\n", "a\r\nb", "a \nb", "\t\n", "3.10", "0644", "1e3", "true", "null",
+		"~", "2026-01-01", "- a", "a: b", "#x", "'", `"`, "\ufeff", "\ufeffa\nb", "é\u0301",
+	}
 	for r := range rune(0x3000) {
 		texts = append(texts, string(r), "a"+string(r)+"\nb")
 	}
@@ -64,7 +67,8 @@ func TestYAMLOfAnyTextIsReadBack(t *testing.T) {
 		}
 	}
 	out.Reset()
-	if err := (printer{&out, "yaml"}).printDocument([]byte(`["yes","no","on","12:30:00","y"]`)); err != nil || out.String() != "- \"yes\"\n- \"no\"\n- \"on\"\n- \"12:30:00\"\n- \"y\"\n" {
+	if err := (printer{&out, "yaml"}).printDocument([]byte(`["yes","no","on","12:30:00","y"]`)); err != nil ||
+		out.String() != "- \"yes\"\n- \"no\"\n- \"on\"\n- \"12:30:00\"\n- \"y\"\n" {
 		t.Errorf("strings that are another type in YAML 1.1:\n%s%v", &out, err)
 	}
 }

@@ -12,8 +12,8 @@ import (
 	"github.com/muster-hq/muster/internal/atomicfile"
 )
 
-// writeOutput writes the file that a command was asked for; see writeFile. What the command prints after writing to the standard output
-// goes to the standard error.
+// writeOutput writes the file that a command was asked for; see writeFile. What the command prints after writing to the
+// standard output goes to the standard error.
 func (s *session) writeOutput(path string, write func(f *os.File) error) error {
 	if err := s.refuseDryRun(); err != nil {
 		return err
@@ -37,8 +37,8 @@ func (s *session) isOutput(path string) bool {
 	return err == nil && openErr == nil && os.SameFile(named, open)
 }
 
-// writeFile replaces a file, whole or not at all, by one that only its owner can read. It replaces the file that a link leads to, not the
-// link, and writes into what is no regular file, such as a device or a pipe.
+// writeFile replaces a file, whole or not at all, by one that only its owner can read. It replaces the file that a link
+// leads to, not the link, and writes into what is no regular file, such as a device or a pipe.
 func writeFile(path string, write func(f *os.File) error) error {
 	cannot := func(err error) error { return usageError(fmt.Errorf("%s cannot be written: %w", path, err)) }
 	info, err := os.Stat(path)
@@ -53,7 +53,8 @@ func writeFile(path string, write func(f *os.File) error) error {
 		return cannot(err)
 	}
 	target := path
-	for link, err := os.Readlink(target); err == nil; link, err = os.Readlink(target) { // the last one may lead to no file yet
+	// The last one may lead to no file yet.
+	for link, err := os.Readlink(target); err == nil; link, err = os.Readlink(target) {
 		if !filepath.IsAbs(link) {
 			dir, _ := filepath.Split(target) // filepath.Join would resolve .. without regard to links
 			link = dir + link

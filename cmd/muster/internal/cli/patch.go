@@ -34,8 +34,15 @@ const refreshWait = 5 * time.Minute
 // patchCommands returns the subcommands of host that install updates and reboot.
 func patchCommands() []command {
 	return []command{
-		{use: "patch HOST", short: "Install updates, and restart services or reboot", long: patchHelp, route: "hosts.patch", waits: waitsForHost, timeout: 4 * time.Hour,
-			example: "  muster host patch web1 --dry-run\n  muster host patch -q env:prod --security --reboot if-needed --canary web1 --batch 10% --wait",
+		{
+			use:     "patch HOST",
+			short:   "Install updates, and restart services or reboot",
+			long:    patchHelp,
+			route:   "hosts.patch",
+			waits:   waitsForHost,
+			timeout: 4 * time.Hour,
+			example: "  muster host patch web1 --dry-run\n  muster host patch -q env:prod --security --reboot if-needed " +
+				"--canary web1 --batch 10% --wait",
 			flags: func(f *pflag.FlagSet) {
 				f.Bool("security", false, "only security updates")
 				f.String("reboot", "never", "`WHEN` to reboot: never, if-needed or always")
@@ -46,16 +53,26 @@ func patchCommands() []command {
 				a := model.HostAction{Action: "patch"}
 				readPatchArguments(s, &a)
 				op.Body = a
-				return s.refreshUpdates(op.Params["org"], model.Term("env", op.Params["env"])+" "+model.Term("name", op.Params["host"]))
-			}},
-		{use: "reboot HOST", short: "Reboot through the agent, and wait for the host to be back", long: rebootHelp, route: "hosts.reboot", waits: waitsForHost, timeout: 4 * time.Hour,
-			example: "  muster host reboot web1 --wait\n  muster host reboot -q reboot:required --batch 1 --wait", flags: rebootTimeoutFlag,
+				return s.refreshUpdates(op.Params["org"],
+					model.Term("env", op.Params["env"])+" "+model.Term("name", op.Params["host"]))
+			},
+		},
+		{
+			use:     "reboot HOST",
+			short:   "Reboot through the agent, and wait for the host to be back",
+			long:    rebootHelp,
+			route:   "hosts.reboot",
+			waits:   waitsForHost,
+			timeout: 4 * time.Hour,
+			example: "  muster host reboot web1 --wait\n  muster host reboot -q reboot:required --batch 1 --wait",
+			flags:   rebootTimeoutFlag,
 			request: func(s *session, op *client.Op) error {
 				a := model.HostAction{Action: "reboot"}
 				readPatchArguments(s, &a)
 				op.Body = a
 				return nil
-			}},
+			},
+		},
 	}
 }
 
@@ -74,11 +91,16 @@ func readPatchArguments(s *session, a *model.HostAction) {
 	}
 }
 
-// refreshUpdates makes the connected hosts of a selector fetch their package index, and waits for them. The plan names those that have failed.
+// refreshUpdates makes the connected hosts of a selector fetch their package index, and waits for them. The plan names
+// those that have failed.
 func (s *session) refreshUpdates(org, q string) error {
 	cl := s.cl.Direct()
 	var run spec.Run
-	err := cl.Call(s.ctx, client.Op{Name: "inventory.runs.create", Params: map[string]string{"org": org}, Body: spec.RunRequest{Command: model.DocumentUpdates, Q: q}}, &run)
+	err := cl.Call(s.ctx, client.Op{
+		Name:   "inventory.runs.create",
+		Params: map[string]string{"org": org},
+		Body:   spec.RunRequest{Command: model.DocumentUpdates, Q: q},
+	}, &run)
 	if code := model.CodeOf(err); code == model.Invalid || code == model.Forbidden || code == model.NotFound {
 		return nil // the request for the plan has the better error
 	} else if err != nil {
@@ -109,7 +131,8 @@ func (s *session) refreshUpdates(org, q string) error {
 
 // listUpdates prints the pending updates, and names the hosts whose list may be incomplete.
 func listUpdates(s *session, op client.Op) error {
-	cols := columns("HOST", "host", "ENVIRONMENT", "environment", "PACKAGE", "package", "VERSION", "version", "OFFERED", "offered", "SECURITY", "security", "HELD", "held")
+	cols := columns("HOST", "host", "ENVIRONMENT", "environment", "PACKAGE", "package", "VERSION", "version",
+		"OFFERED", "offered", "SECURITY", "security", "HELD", "held")
 	if err := (command{list: true, columns: cols}).print(s, op); err != nil {
 		return err
 	}
@@ -119,14 +142,17 @@ func listUpdates(s *session, op client.Op) error {
 		names = append(names, h.Environment+"/"+h.Name)
 	}
 	if len(names) > 0 {
-		s.note("the updates of these hosts are unknown: %s; muster inventory run updates -q updates:unknown refreshes them, or says why not", someHosts(names))
+		s.note("the updates of these hosts are unknown: %s; muster inventory run updates -q updates:unknown refreshes "+
+			"them, or says why not", someHosts(names))
 	}
 	return err
 }
 
-// withPatching adds versions, reboot and check to the columns of a rollout's hosts, if any has them. CSV has all versions of a host in
-// one cell; a table has their number.
-func (s *session) withPatching(items []json.RawMessage, cols []model.Column) ([]json.RawMessage, []model.Column, error) {
+// withPatching adds versions, reboot and check to the columns of a rollout's hosts, if any has them. CSV has all
+// versions of a host in one cell; a table has their number.
+func (s *session) withPatching(
+	items []json.RawMessage, cols []model.Column,
+) ([]json.RawMessage, []model.Column, error) {
 	flat := make([]json.RawMessage, len(items))
 	patched := false
 	checked := false

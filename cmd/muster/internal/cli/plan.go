@@ -12,8 +12,8 @@ import (
 	"github.com/muster-hq/muster/fsm/model"
 )
 
-// printPlan prints the plan if err is one, and returns other errors. A command with several writes stops after the first, since
-// the others depend on its result.
+// printPlan prints the plan if err is one, and returns other errors. A command with several writes stops after the
+// first, since the others depend on its result.
 func (s *session) printPlan(err error) error {
 	var tried *client.PlanError
 	if !errors.As(err, &tried) {
@@ -99,7 +99,8 @@ func writePlanHosts(b *strings.Builder, p *model.Plan) {
 	}
 	fmt.Fprintf(b, "hosts that would get changes: %d\n", p.Count)
 	if p.Waves != (model.Waves{}) {
-		fmt.Fprintf(b, "waves: %s\n", oneLine(p.Waves.String())+map[bool]string{true: ", except in environments that have their own"}[p.ByEnvironment])
+		fmt.Fprintf(b, "waves: %s\n",
+			oneLine(p.Waves.String())+map[bool]string{true: ", except in environments that have their own"}[p.ByEnvironment])
 	}
 	for _, why := range p.Gates {
 		fmt.Fprintf(b, "gate: %s\n", oneLine(why))
@@ -164,7 +165,8 @@ func hostsOfGroups(groups []model.PlanGroup) (hosts []string) {
 	return hosts
 }
 
-// writePlanGroups formats groups that have the same steps. Where the details of a step differ, each variant names its hosts.
+// writePlanGroups formats groups that have the same steps. Where the details of a step differ, each variant names its
+// hosts.
 func writePlanGroups(b *strings.Builder, groups []model.PlanGroup, hosts []model.PlanHost) {
 	g := model.PlanGroup{Hosts: hostsOfGroups(groups), Changes: groups[0].Changes}
 	for i, ch := range g.Changes {

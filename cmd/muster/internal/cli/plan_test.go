@@ -14,7 +14,8 @@ func TestDryRun(t *testing.T) {
 	sh := newShell(t).seed()
 	before := sh.ok("setting list -E Dev -o json") + sh.ok("host list -E Dev -o json")
 	for _, c := range []struct{ line, want string }{
-		{"setting set port 8080 -E Dev --dry-run", "Nothing was done.\nsetting would be created: 1\nhosts that would get changes: "},
+		{"setting set port 8080 -E Dev --dry-run",
+			"Nothing was done.\nsetting would be created: 1\nhosts that would get changes: "},
 		{"host create web9 -E Dev --dry-run", "host would be created: 1\n"},
 		{"host delete web1 -E Dev --dry-run", ""},
 		{"cluster rotate-gossip-key --dry-run", "Nothing was done.\n"},
@@ -25,13 +26,15 @@ func TestDryRun(t *testing.T) {
 		}
 	}
 	var plan model.Plan
-	if err := json.Unmarshal([]byte(sh.ok("environment create Lab --dry-run -o json")), &plan); err != nil || !plan.DryRun || len(plan.Objects) != 1 {
+	if err := json.Unmarshal([]byte(sh.ok("environment create Lab --dry-run -o json")), &plan); err != nil ||
+		!plan.DryRun || len(plan.Objects) != 1 {
 		t.Errorf("a plan as JSON: %+v %v", plan, err)
 	}
 	if after := sh.ok("setting list -E Dev -o json") + sh.ok("host list -E Dev -o json"); after != before {
 		t.Errorf("a dry run changed something: %s, before %s", after, before)
 	}
-	if _, errs, code := sh.run("environment create Dev --dry-run"); code != exitConflict || !strings.Contains(errs, "already") {
+	if _, errs, code := sh.run("environment create Dev --dry-run"); code != exitConflict ||
+		!strings.Contains(errs, "already") {
 		t.Errorf("what would be refused: %d %q", code, errs)
 	}
 	// Reads are as ever.
@@ -41,14 +44,33 @@ func TestDryRun(t *testing.T) {
 }
 
 func TestWritePlan(t *testing.T) {
-	p := model.Plan{DryRun: true, Count: 3, LeftOut: 2, NoAccessToAllResources: true, Objects: []model.PlanObjects{{Kind: "setting.updated", Count: 1}},
-		Hosts: []model.PlanHost{{Environment: "Dev", Host: "web1", Machine: []model.PlanTask{{Description: "Render file ks", Diff: "--- /dev/null\n"}}, Changes: []model.PlanChange{{OrderNum: 4, Description: "Run\x1b[2J", Tasks: []model.PlanTask{
-			{Description: "Update file a", Diff: "--- a/x\n+++ b/x\n"}, {OrderNum: 1, Description: "Restart", Error: "no", Note: "binary"}}}}}}}
+	p := model.Plan{
+		DryRun:                 true,
+		Count:                  3,
+		LeftOut:                2,
+		NoAccessToAllResources: true,
+		Objects:                []model.PlanObjects{{Kind: "setting.updated", Count: 1}},
+		Hosts: []model.PlanHost{{
+			Environment: "Dev",
+			Host:        "web1",
+			Machine:     []model.PlanTask{{Description: "Render file ks", Diff: "--- /dev/null\n"}},
+			Changes: []model.PlanChange{{
+				OrderNum:    4,
+				Description: "Run\x1b[2J",
+				Tasks: []model.PlanTask{
+					{Description: "Update file a", Diff: "--- a/x\n+++ b/x\n"},
+					{OrderNum: 1, Description: "Restart", Error: "no", Note: "binary"}},
+			}},
+		}},
+	}
 	p.Groups = []model.PlanGroup{{Hosts: []string{"Dev/web1"}, Changes: p.Hosts[0].Changes}}
 	var b strings.Builder
 	writePlan(&b, &p)
-	want := "Nothing was done.\nsetting would be updated: 1\nhosts that would get changes: 3\n\nDev/web1: for its machine, before there is one\n  0. Render file ks\n     --- /dev/null\n\nDev/web1: change 4, Run [2J\n  0. Update file a\n" +
-		"     --- a/x\n     +++ b/x\n  1. Restart\n     would fail: no\n     binary\n\nand 2 more hosts\n\nand hosts that you may not read\n"
+	want := "Nothing was done.\nsetting would be updated: 1\nhosts that would get changes: 3\n\nDev/web1: " +
+		"for its machine, before there is one\n  0. Render file ks\n     --- /dev/null\n\nDev/web1: change 4, Run [2J\n" +
+		"  0. Update file a\n" +
+		"     --- a/x\n     +++ b/x\n  1. Restart\n     would fail: no\n     binary\n\nand 2 more hosts\n\n" +
+		"and hosts that you may not read\n"
 	if b.String() != want {
 		t.Errorf("%q\nwant\n%q", b.String(), want)
 	}
@@ -57,12 +79,19 @@ func TestWritePlan(t *testing.T) {
 func TestPlanShowsEqualStepsOnceWhenAFileDiffers(t *testing.T) {
 	p := model.Plan{Count: 2}
 	for _, host := range []string{"a", "b"} {
-		tasks := []model.PlanTask{{Description: "Update motd", Diff: "+hello\n"}, {OrderNum: 1, Description: "Update site", Diff: "+" + host + "\n"}}
-		p.Groups = append(p.Groups, model.PlanGroup{Hosts: []string{host}, Changes: []model.PlanChange{{Description: "Install", Tasks: tasks}}})
+		tasks := []model.PlanTask{
+			{Description: "Update motd", Diff: "+hello\n"},
+			{OrderNum: 1, Description: "Update site", Diff: "+" + host + "\n"},
+		}
+		p.Groups = append(p.Groups, model.PlanGroup{
+			Hosts:   []string{host},
+			Changes: []model.PlanChange{{Description: "Install", Tasks: tasks}},
+		})
 	}
 	var b strings.Builder
 	writePlanHosts(&b, &p)
-	want := "\na, b: the same on 2 hosts, Install\n  0. Update motd\n     +hello\n  1. Update site\n    on a:\n     +a\n    on b:\n     +b\n"
+	want := "\na, b: the same on 2 hosts, Install\n  0. Update motd\n     +hello\n  1. Update site\n    on a:\n" +
+		"     +a\n    on b:\n     +b\n"
 	if !strings.HasSuffix(b.String(), want) {
 		t.Errorf("%s\nwant%s", &b, want)
 	}
@@ -89,7 +118,12 @@ func planIn(t *testing.T, output string) string {
 func TestCommandDoesExactlyItsPlanOrNamesTheHostsThatDiffer(t *testing.T) {
 	t.Parallel()
 	e, site := shop(t, 2)
-	for _, line := range []string{"setting set port 81 -E Dev", "setting set port 82 -q app:web", "host reapply Dev/h01", "setting set greeting --generate --host Dev/h01"} {
+	for _, line := range []string{
+		"setting set port 81 -E Dev",
+		"setting set port 82 -q app:web",
+		"host reapply Dev/h01",
+		"setting set greeting --generate --host Dev/h01",
+	} {
 		plan := planIn(t, e.ok(line+" --dry-run"))
 		e.ok("file update motd --application web --mode 600")
 		e.expect(line+plan, exitConflict, "Dev/h01")
@@ -149,7 +183,8 @@ func TestMergeAppliesWhatThePullRequestShowedWithAnotherKey(t *testing.T) {
 	if err := os.Remove(e.folder + "/applications/old.yaml"); err != nil {
 		t.Fatal(err)
 	}
-	e.writeSite("applications/new.yaml", "format: 2\nparameters: [{key: pw, generate: 16}]\nfiles: [{name: x, path: /x, content: '${pw}'}]\n")
+	e.writeSite("applications/new.yaml",
+		"format: 2\nparameters: [{key: pw, generate: 16}]\nfiles: [{name: x, path: /x, content: '${pw}'}]\n")
 	e.edit("muster.yaml", "[web]", "[web, new]")
 	e.edit("applications/web.yaml", "v1", "v2")
 	e.expect(merge+empty, exitConflict, "another request")
@@ -160,7 +195,8 @@ func TestMergeAppliesWhatThePullRequestShowedWithAnotherKey(t *testing.T) {
 	e.expect(strings.Replace(merge, " --prune", "", 1)+plan, exitConflict, "another request")
 
 	e.ok("setting set greeting own --host Dev/h01")
-	if _, errs, code := e.run(merge + plan); code != exitConflict || !strings.Contains(errs, "Dev/h01") || strings.Contains(errs, "Dev/h00") {
+	if _, errs, code := e.run(merge + plan); code != exitConflict ||
+		!strings.Contains(errs, "Dev/h01") || strings.Contains(errs, "Dev/h00") {
 		t.Errorf("after an edit for h01: %d %s", code, errs)
 	}
 	e.ok("setting delete greeting --host Dev/h01")

@@ -35,14 +35,17 @@ func (s *session) printPlatformObjects(objects []model.PlatformObject) error {
 		rows = append(rows, row)
 	}
 	if i := slices.IndexFunc(objects, func(o model.PlatformObject) bool { return o.Boot != nil }); i >= 0 {
-		err := s.printList(rows, columns("MAC", "name", "STATUS", "status", "HOST", "host", "SERIAL", "boot.serial", "VENDOR", "boot.vendor",
-			"PRODUCT", "boot.product", "FIRMWARE", "boot.firmware", "SEEN", "boot.seen"))
+		err := s.printList(rows,
+			columns("MAC", "name", "STATUS", "status", "HOST", "host", "SERIAL", "boot.serial", "VENDOR", "boot.vendor",
+				"PRODUCT", "boot.product", "FIRMWARE", "boot.firmware", "SEEN", "boot.seen"))
 		if s.tabular() {
-			s.note("to install an unknown machine: muster host create NAME --platform %s --distribution NAME --setting mac_address=%s", s.args[0], objects[i].ID)
+			s.note("to install an unknown machine: muster host create NAME --platform %s --distribution NAME --setting "+
+				"mac_address=%s", s.args[0], objects[i].ID)
 		}
 		return err
 	}
-	return s.printList(rows, columns("NAME", "name", "KIND", "kind", "STATUS", "status", "HOST", "host", "BYTES", "size", "ID", "id"))
+	return s.printList(rows,
+		columns("NAME", "name", "KIND", "kind", "STATUS", "status", "HOST", "host", "BYTES", "size", "ID", "id"))
 }
 
 func withoutMiddle(name string) string {
@@ -104,32 +107,52 @@ func (s *session) printDHCP(answer []byte) error {
 // platformCommands returns the commands for what exists on a platform. name is the argument that names the platform.
 func platformCommands(name string) []command {
 	return []command{
-		{use: "machines " + name, short: "List the machines, disks and images on a platform, and whose they are", route: "platforms.machines.list", send: listPlatformObjects,
-			long: "STATUS is used (by a host; an image by disks or a distribution), orphan (made by this cluster for this organization, and\n" +
+		{
+			use:   "machines " + name,
+			short: "List the machines, disks and images on a platform, and whose they are",
+			route: "platforms.machines.list",
+			send:  listPlatformObjects,
+			long: "STATUS is used (by a host; an image by disks or a distribution), orphan (made by this cluster for this " +
+				"organization, and\n" +
 				"no longer used) or foreign (made by another cluster or a person). Nothing is deleted automatically.\n\n" +
-				"With the driver pxe, STATUS is used, or unknown for a machine that has booted from the network in the last 7 days and\n" +
+				"With the driver pxe, STATUS is used, or unknown for a machine that has booted from the network in the last " +
+				"7 days and\n" +
 				"belongs to no host. Its serial number, vendor and product are its own claims.",
-			example: "  muster platform machines lab -O acme\n  muster platform machines lab -o wide"},
-		{use: "clean " + name, short: "Delete the orphaned machines, disks and images of a platform", route: "platforms.machines.list", send: cleanPlatform,
-			long: "Lists the orphans, asks, and deletes them with their data. Machines that were forgotten, or created after the backup\n" +
+			example: "  muster platform machines lab -O acme\n  muster platform machines lab -o wide",
+		},
+		{
+			use:   "clean " + name,
+			short: "Delete the orphaned machines, disks and images of a platform",
+			route: "platforms.machines.list",
+			send:  cleanPlatform,
+			long: "Lists the orphans, asks, and deletes them with their data. Machines that were forgotten, " +
+				"or created after the backup\n" +
 				"that you restored, are orphans too: adopt those that you need first. Foreign objects are never deleted.",
 			example: "  muster platform clean lab --dry-run -O acme\n  muster platform clean lab --yes",
 			flags: func(f *pflag.FlagSet) {
 				f.Bool("yes", false, "do not ask")
-			}},
+			},
+		},
 	}
 }
 
 func adoptMachineCommand() command {
-	return command{use: "adopt HOST ID", short: "Make an orphaned machine that of a host", route: "host.machine.adopt", extra: 1, columns: machineColumns(),
+	return command{
+		use:     "adopt HOST ID",
+		short:   "Make an orphaned machine that of a host",
+		route:   "host.machine.adopt",
+		extra:   1,
+		columns: machineColumns(),
 		long: "Make an orphaned machine that of a host. muster platform machines lists the IDs.\n\n" +
-			"The host needs the machine's platform and must have no machine. You can start, stop and destroy the machine at once.\n" +
+			"The host needs the machine's platform and must have no machine. " +
+			"You can start, stop and destroy the machine at once.\n" +
 			"The host is ready when the agent has enrolled again: run the line of muster machine reenroll on the machine.",
 		example: "  muster machine adopt web1 5f0c1e9a-77b2-4c1d-9a53-0e6d2b8c41f7 -O acme -E Dev",
 		request: func(s *session, op *client.Op) error {
 			op.Query.Set("machine", s.args[1])
 			return nil
-		}}
+		},
+	}
 }
 
 // cleanPlatform deletes the orphans that the user has seen and confirmed.
@@ -153,7 +176,8 @@ func cleanPlatform(s *session, op client.Op) error {
 	for _, o := range orphans {
 		op.Name = "platforms.machines.delete"
 		op.Params["id"] = o.ID
-		if err := s.cl.Call(s.ctx, op, nil); err != nil && model.CodeOf(err) != model.NotFound { // disks go with their machine
+		// disks go with their machine
+		if err := s.cl.Call(s.ctx, op, nil); err != nil && model.CodeOf(err) != model.NotFound {
 			failures = append(failures, err)
 		}
 	}

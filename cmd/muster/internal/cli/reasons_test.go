@@ -25,8 +25,12 @@ func answering(t *testing.T, answers map[string]string) *shell {
 	t.Cleanup(server.Close)
 	sh := &shell{t: t, dir: t.TempDir()}
 	sh.env = map[string]string{
-		"MUSTER_USER": "u", "MUSTER_PASSWORD_FILE": sh.file("pw", "x"), "XDG_CONFIG_HOME": sh.dir, "MUSTER_API": server.URL + "/api",
-		"MUSTER_ORGANIZATION": "o", "MUSTER_ENVIRONMENT": "e",
+		"MUSTER_USER":          "u",
+		"MUSTER_PASSWORD_FILE": sh.file("pw", "x"),
+		"XDG_CONFIG_HOME":      sh.dir,
+		"MUSTER_API":           server.URL + "/api",
+		"MUSTER_ORGANIZATION":  "o",
+		"MUSTER_ENVIRONMENT":   "e",
 	}
 	return sh
 }
@@ -35,7 +39,8 @@ func TestClusterStatusWarnsOfBrokerThatDoesNotWork(t *testing.T) {
 	sh := answering(t, map[string]string{"/cluster": `{"node": "n1", "leader": "n1", "healthy": false, "warnings": ["the broker r:5672 has accepted no messages since 9:00: free memory"],
 		"members": [{"name": "n1", "voter": true, "healthy": true}]}`})
 	_, errs, code := sh.run("cluster status")
-	if code != exitTasksFailed || !strings.Contains(errs, "warning: the broker r:5672 has accepted no messages since 9:00: free memory") {
+	if code != exitTasksFailed ||
+		!strings.Contains(errs, "warning: the broker r:5672 has accepted no messages since 9:00: free memory") {
 		t.Errorf("exit status %d, %s", code, errs)
 	}
 }
@@ -48,7 +53,11 @@ func TestFailedHostShowsErrorAndNextCommand(t *testing.T) {
 		"/hosts/drift": `{"name": "drift", "environment": "e", "organization": "o", "state": "ERROR", "reason": "a resource has drifted"}`,
 	})
 	for host, want := range map[string][]string{
-		"web 1": {"change 7 failed (Install nginx)", "change 7, task 1, Install package nginx: no such package", "muster change retry 7 --wait --host 'web 1' -E e -O o"},
+		"web 1": {
+			"change 7 failed (Install nginx)",
+			"change 7, task 1, Install package nginx: no such package",
+			"muster change retry 7 --wait --host 'web 1' -E e -O o",
+		},
 		"drift": {"a resource has drifted", "muster drift list drift -E e -O o"},
 	} {
 		out, errs, code := sh.runArgs("host", "show", host)
@@ -67,7 +76,8 @@ func TestSkippedTasksAreCountedApartFromTheFailure(t *testing.T) {
 		"/changes/7": `{"orderNum": 7, "tasks": [{"status": "ERROR", "error": "no such package"}` +
 			strings.Repeat(`, {"status": "ERROR", "error": "skipped: an earlier task failed"}`, 9) + `]}`,
 	})
-	if _, errs, _ := sh.run("host show h"); !strings.Contains(errs, "no such package\nchange 7: later tasks that were skipped: 9\n") {
+	if _, errs, _ := sh.run("host show h"); !strings.Contains(errs,
+		"no such package\nchange 7: later tasks that were skipped: 9\n") {
 		t.Error(errs)
 	}
 }
@@ -81,7 +91,8 @@ func TestInterruptedWaitSaysWhatItWaitedFor(t *testing.T) {
 		if asked > 3 { // the first finds the host, the second its pending change, the third is the first response of the wait
 			interrupt()
 		}
-		_, _ = io.WriteString(w, `{"count": 1, "items": [{"orderNum": 7, "waiting": "`+offline+`", "tasks": [{"orderNum": 0, "status": "PENDING"}]}]}`)
+		_, _ = io.WriteString(w, `{"count": 1, "items": [{"orderNum": 7, "waiting": "`+offline+
+			`", "tasks": [{"orderNum": 0, "status": "PENDING"}]}]}`)
 	}))
 	defer server.Close()
 	sh := answering(t, nil)

@@ -15,7 +15,11 @@ import (
 )
 
 func clusterRecover() command {
-	return command{use: "recover", short: "After the permanent loss of a majority: continue with a single stopped node", access: offline, run: recoverNode,
+	return command{
+		use:    "recover",
+		short:  "After the permanent loss of a majority: continue with a single stopped node",
+		access: offline,
+		run:    recoverNode,
 		long: `After the permanent loss of a majority: continue with a single stopped node.
 
 It changes the data directory of a stopped node, so that the node is the only member of its cluster. The node's data is kept. Data
@@ -25,13 +29,15 @@ highest index (muster cluster debug state DATA shows it). A new epoch begins.
 Then start the node, check it with muster cluster status, and let the others join again with a token and EMPTY
 data directories. Never start a lost node with its old directory: two such nodes could form a second cluster.`,
 		example: "  muster cluster recover --data /var/lib/muster --name n1 --cluster 10.0.0.1:8001\n" +
-			"  muster server --data /var/lib/muster --name n1 ...\n  muster cluster token create --uses 2 > token      # then on two others: muster server --join 10.0.0.1:8001 --token-file token",
+			"  muster server --data /var/lib/muster --name n1 ...\n  muster cluster token create --uses 2 > token      # " +
+			"then on two others: muster server --join 10.0.0.1:8001 --token-file token",
 		flags: func(f *pflag.FlagSet) {
 			f.String("data", "/var/lib/muster", "data directory of the stopped node")
 			f.String("name", "", "name of the node (default: the name in the directory)")
 			f.String("cluster", "", "address at which other nodes will reach it, like 10.0.0.1:8001 (default: its old one)")
 			f.Bool("yes", false, "do not ask")
-		}}
+		},
+	}
 }
 
 func recoverNode(s *session) error {
@@ -49,12 +55,17 @@ func recoverNode(s *session) error {
 			return usageError(fmt.Errorf("--cluster %w", err))
 		}
 	}
-	if err := s.confirm(name, fmt.Sprintf("This makes %s the only member of its cluster. What only the other nodes have is lost, and none of them may ever be "+
+	if err := s.confirm(name, fmt.Sprintf("This makes %s the only member of its cluster. "+
+		"What only the other nodes have is lost, and none of them may ever be "+
 		"started on its old directory again.", name)); err != nil {
 		return err
 	}
 	done, err := cluster.Recover(s.ctx, cluster.Config{
-		Name: name, DataDir: clusterDir(data), ClusterAdvertise: address, Version: s.cmd.Root().Version, Tables: orchestrate.Tables(),
+		Name:             name,
+		DataDir:          clusterDir(data),
+		ClusterAdvertise: address,
+		Version:          s.cmd.Root().Version,
+		Tables:           orchestrate.Tables(),
 	})
 	if err != nil {
 		return err
@@ -62,8 +73,9 @@ func recoverNode(s *session) error {
 	if s.whole() {
 		return s.printValue(done)
 	}
-	_, err = fmt.Fprintf(s.w, "%s is now the only member of its cluster, with all up to index %d of %s, in epoch %d.\nNo longer members: %s.\n"+
-		"Start it, then let the others join again with a token and empty data directories.\n",
+	_, err = fmt.Fprintf(s.w,
+		"%s is now the only member of its cluster, with all up to index %d of %s, in epoch %d.\nNo longer members: %s.\n"+
+			"Start it, then let the others join again with a token and empty data directories.\n",
 		done.Node, done.Index, done.Time.Format(time.RFC3339), done.Epoch, strings.Join(done.Dropped, ", "))
 	return err
 }

@@ -41,7 +41,8 @@ func (s *session) waves() url.Values {
 			query.Set(strings.ReplaceAll(name, "-", "_"), s.text(name))
 		}
 	}
-	if path := s.cmd.CommandPath(); strings.HasSuffix(path, " job create") || strings.HasSuffix(path, " job update") { // they are fields of the job
+	// They are fields of the job.
+	if path := s.cmd.CommandPath(); strings.HasSuffix(path, " job create") || strings.HasSuffix(path, " job update") {
 		return url.Values{}
 	}
 	return query
@@ -49,46 +50,92 @@ func (s *session) waves() url.Values {
 
 func rolloutCommand() command {
 	control := func(verb, short, long string) command {
-		return command{use: verb + " [ID]", short: short, long: short + ".\n" + long, waits: waitsForRollout, run: func(s *session) error { return s.controlRollout(verb) }}
+		return command{
+			use:   verb + " [ID]",
+			short: short,
+			long:  short + ".\n" + long,
+			waits: waitsForRollout,
+			run:   func(s *session) error { return s.controlRollout(verb) },
+		}
 	}
 	pause := control("pause", "Send nothing more until it is resumed", "Hosts that have begun finish their change.")
 	pause.waits = waitsNot
-	retry := control("retry", "Repeat it on the hosts on which it failed", "Other hosts are not touched. A rollout that has stopped continues with muster rollout resume.")
+	retry := control("retry", "Repeat it on the hosts on which it failed",
+		"Other hosts are not touched. A rollout that has stopped continues with muster rollout resume.")
 	retry.flags = func(f *pflag.FlagSet) {
 		f.String("host", "", "only the change of this host, as HOST or ENVIRONMENT/HOST")
 	}
-	cancel := control("cancel", "Leave out the hosts that have not begun", "An edit stays in their description, as not applied: muster rollout revert takes it back.")
+	cancel := control("cancel", "Leave out the hosts that have not begun",
+		"An edit stays in their description, as not applied: muster rollout revert takes it back.")
 	cancel.flags = func(f *pflag.FlagSet) { f.Bool("kill", false, "also kill the commands that are running") }
-	revert := control("revert", "Restore the description before it, as a new rollout", "Hosts that it has not reached get nothing. --dry-run shows the plan.")
+	revert := control("revert", "Restore the description before it, as a new rollout",
+		"Hosts that it has not reached get nothing. --dry-run shows the plan.")
 	revert.use = "revert ID"
 	revert.waits = waitsForAll
-	return command{use: "rollout", short: "Rollouts: who changed what, and how far it has reached the hosts", in: []string{"org"},
-		long: "A rollout is what one write does on all its hosts. With --batch, --max-failures or --canary, a write reaches them in\n" +
-			"waves: a wave begins when the one before has ended, and none begins after too many failures. Hosts that are offline or\n" +
+	return command{
+		use:   "rollout",
+		short: "Rollouts: who changed what, and how far it has reached the hosts",
+		in:    []string{"org"},
+		long: "A rollout is what one write does on all its hosts. With --batch, --max-failures or --canary, " +
+			"a write reaches them in\n" +
+			"waves: a wave begins when the one before has ended, and none begins after too many failures. " +
+			"Hosts that are offline or\n" +
 			"paused join a later wave. Without an ID, show and hosts mean the newest rollout, retry the newest with failed\n" +
 			"hosts, and pause, resume and cancel the only one for which they are possible.",
 		example: "  muster host install shop -q 'env:Prod label.tier:web' --batch 10% --max-failures 2 --wait\n" +
-			"  muster setting set port 8443 -E Prod --canary web1 --batch 5\n  muster rollout show\n  muster rollout retry --wait",
+			"  muster setting set port 8443 -E Prod --canary web1 --batch 5\n  muster rollout show\n" +
+			"  muster rollout retry --wait",
 		sub: append([]command{
-			{use: "list", short: "List the writes that changed hosts, the newest first", run: listRollouts, flags: rolloutFilterFlags,
-				example: "  muster rollout list --since yesterday --until today\n  muster rollout list --state open"},
-			{use: "show [ID]", short: "Show its progress, its errors, and what it waits for", run: showRollout, waits: waitsItself, waitHelp: "wait until it ends or stops"},
-			{use: "hosts [ID]", short: "List its hosts", run: listRolloutHosts,
+			{
+				use:     "list",
+				short:   "List the writes that changed hosts, the newest first",
+				run:     listRollouts,
+				flags:   rolloutFilterFlags,
+				example: "  muster rollout list --since yesterday --until today\n  muster rollout list --state open",
+			},
+			{
+				use:      "show [ID]",
+				short:    "Show its progress, its errors, and what it waits for",
+				run:      showRollout,
+				waits:    waitsItself,
+				waitHelp: "wait until it ends or stops",
+			},
+			{
+				use:   "hosts [ID]",
+				short: "List its hosts",
+				run:   listRolloutHosts,
 				flags: func(f *pflag.FlagSet) {
 					f.String("state", "", "only pending, running, succeeded, failed, canceled or skipped")
-				}},
-			{use: "pending", short: "List the rollouts whose changes are still being created, host by host", route: "rollouts.pending.list", list: true,
-				columns: columns("DESCRIPTION", "description", "CREATED", "created", "BY", "actor", "HOSTS DONE", "done")},
+				},
+			},
+			{
+				use:     "pending",
+				short:   "List the rollouts whose changes are still being created, host by host",
+				route:   "rollouts.pending.list",
+				list:    true,
+				columns: columns("DESCRIPTION", "description", "CREATED", "created", "BY", "actor", "HOSTS DONE", "done"),
+			},
 			rolloutOutputCommand(), pause, retry, revert, cancel, typeCommand("orchestration"), typeCommand("pipeline"),
-			control("resume", "Continue a paused or stopped rollout", "After a stop, failures are counted from zero. If hosts would get something other than\n"+
-				"the plan of an action has shown, --dry-run shows the new plan, and --plan ID accepts it."),
-			{use: "default", short: "Show or set the default waves, and the gates of an environment", run: defaultWaves,
-				long: "Without -E, show or set the waves of all writes that change several hosts. With -E, show or set those of an environment,\n" +
+			control("resume", "Continue a paused or stopped rollout",
+				"After a stop, failures are counted from zero. If hosts would get something other than\n"+
+					"the plan of an action has shown, --dry-run shows the new plan, and --plan ID accepts it."),
+			{
+				use:   "default",
+				short: "Show or set the default waves, and the gates of an environment",
+				run:   defaultWaves,
+				long: "Without -E, show or set the waves of all writes that change several hosts. " +
+					"With -E, show or set those of an environment,\n" +
 					"and its gates, which hold for every write. Only administrators change gates, and weakening one needs approval.",
-				flags: func(f *pflag.FlagSet) { limitFlags(f); gateFlags(f); pathFlag(f, "env") },
+				flags: func(f *pflag.FlagSet) {
+					limitFlags(f)
+					gateFlags(f)
+					pathFlag(f, "env")
+				},
 				example: "  muster rollout default --batch 10% --max-failures 2\n  muster rollout default --batch all      # no waves\n" +
-					"  muster rollout default -E Prod --approval-above 10 --max-hosts 25% --window 'sat 02:00-06:00 Europe/Brussels'"},
-		}, requestCommands()...)}
+					"  muster rollout default -E Prod --approval-above 10 --max-hosts 25% --window 'sat 02:00-06:00 Europe/Brussels'",
+			},
+		}, requestCommands()...),
+	}
 }
 
 func rolloutFilterFlags(f *pflag.FlagSet) {
@@ -141,10 +188,12 @@ func listRollouts(s *session) error {
 			Failed int `json:"failed"`
 		}{ro, ro.Counts.Failed})
 	}
-	return s.printList(items, columns("ID", "id", "TIME", "created", "USER", "actor", "HOSTS", "hosts", "FAILED", "failed", "STATE", "state", "DESCRIPTION", "description"))
+	return s.printList(items, columns("ID", "id", "TIME", "created", "USER", "actor", "HOSTS", "hosts",
+		"FAILED", "failed", "STATE", "state", "DESCRIPTION", "description"))
 }
 
-// rolloutOp returns an operation on the rollout in the argument, or on the newest one for which a verb is possible; "" always is.
+// rolloutOp returns an operation on the rollout in the argument, or on the newest one for which a verb is possible; ""
+// always is.
 func (s *session) rolloutOp(route, verb string) (client.Op, error) {
 	op := client.Op{Name: route}
 	if len(s.args) > 0 {
@@ -159,12 +208,15 @@ func (s *session) rolloutOp(route, verb string) (client.Op, error) {
 	if err != nil {
 		return op, err
 	}
-	recent = slices.DeleteFunc(recent, func(ro model.Rollout) bool { return verb != "" && !slices.Contains(ro.Actions, verb) })
+	recent = slices.DeleteFunc(recent, func(ro model.Rollout) bool {
+		return verb != "" && !slices.Contains(ro.Actions, verb)
+	})
 	if len(recent) > 1 && verb != "" && verb != "retry" {
 		return op, usagef("which rollout? you can %s %d: give an ID from muster rollout list --state open", verb, len(recent))
 	}
 	if len(recent) == 0 {
-		return op, model.Errorf(model.Conflict, "there is no recent rollout that you can %s: see muster rollout list", cmp.Or(verb, "see"))
+		return op, model.Errorf(model.Conflict, "there is no recent rollout that you can %s: see muster rollout list",
+			cmp.Or(verb, "see"))
 	}
 	err = s.fill(&op, []string{recent[0].ID})
 	return op, err
@@ -186,9 +238,11 @@ func (s *session) callRollout(op client.Op) error {
 	}
 	s.namedRollout = true
 	if !s.tabular() {
-		return s.printOne(model.ToJSON(ro), columns("ID", "id", "STATE", "state", "HOSTS", "hosts", "DESCRIPTION", "description"))
+		return s.printOne(model.ToJSON(ro),
+			columns("ID", "id", "STATE", "state", "HOSTS", "hosts", "DESCRIPTION", "description"))
 	}
-	s.note("%s", oneLine(fmt.Sprintf("%s: rollout %s (%s): %s", op.Params["org"], ro.ID, ro.Description, progressText(ro))))
+	s.note("%s",
+		oneLine(fmt.Sprintf("%s: rollout %s (%s): %s", op.Params["org"], ro.ID, ro.Description, progressText(ro))))
 	if ro.State == model.RolloutRunning && !s.on("wait") {
 		s.note("  to follow it: muster rollout show %s --wait", ro.ID)
 	}
@@ -229,7 +283,8 @@ func (s *session) notePausedRollouts(response []byte) error {
 		s.note("these rollouts were open in the snapshot, and are paused; later changes of their hosts wait behind them:")
 	}
 	for _, ro := range restored.Paused {
-		s.note("%s", oneLine(fmt.Sprintf("  muster rollout resume|cancel|revert %s -O %s   # %s", ro.ID, model.ShellWord(ro.Organization), ro.Description)))
+		s.note("%s", oneLine(fmt.Sprintf("  muster rollout resume|cancel|revert %s -O %s   # %s",
+			ro.ID, model.ShellWord(ro.Organization), ro.Description)))
 	}
 	return nil
 }
@@ -248,7 +303,8 @@ func showRollout(s *session) error {
 	if err := s.cl.Call(s.ctx, op, &p); err != nil {
 		return cmp.Or(result, err)
 	}
-	err = s.printOne(model.ToJSON(p), columns("ID", "id", "TIME", "created", "USER", "actor", "STATE", "state", "DESCRIPTION", "description"))
+	err = s.printOne(model.ToJSON(p),
+		columns("ID", "id", "TIME", "created", "USER", "actor", "STATE", "state", "DESCRIPTION", "description"))
 	if err != nil || !s.tabular() || s.on("wait") {
 		return cmp.Or(err, result)
 	}
@@ -284,7 +340,8 @@ func listRolloutHosts(s *session) error {
 	if err != nil {
 		return err
 	}
-	cols := columns("HOST", "host", "ENVIRONMENT", "environment", "STATE", "state", "WAVE", "wave", "REASON", "reason", "ERROR", "error")
+	cols := columns("HOST", "host", "ENVIRONMENT", "environment", "STATE", "state", "WAVE",
+		"wave", "REASON", "reason", "ERROR", "error")
 	items, err := client.List[json.RawMessage](s.ctx, s.cl, op)
 	if err == nil {
 		items, cols, err = s.withPatching(items, cols)

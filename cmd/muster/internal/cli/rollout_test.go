@@ -25,7 +25,12 @@ func TestWaitForRollout(t *testing.T) {
 		signal  = "the user interrupts"
 	)
 	sh := &shell{t: t, dir: t.TempDir()}
-	sh.env = map[string]string{"MUSTER_USER": "u", "MUSTER_PASSWORD_FILE": sh.file("pw", "x"), "XDG_CONFIG_HOME": sh.dir, "MUSTER_ORGANIZATION": "o"}
+	sh.env = map[string]string{
+		"MUSTER_USER":          "u",
+		"MUSTER_PASSWORD_FILE": sh.file("pw", "x"),
+		"XDG_CONFIG_HOME":      sh.dir,
+		"MUSTER_ORGANIZATION":  "o",
+	}
 	doc := sh.file("doc.json", `{"description": "d"}`)
 	for _, c := range []struct {
 		line, plan string   // plan identifies the changes of the write
@@ -37,9 +42,12 @@ func TestWaitForRollout(t *testing.T) {
 		{"setting set port 81 -E e --wait", "c1.i2", []string{pending, none, well}, exitDone, ""},
 		{"setting delete port --wait", "i2", []string{badly}, exitTasksFailed, "Dev/web1, change 4, Apply: task 0, x: no"},
 		{"application update web -f " + doc + " --wait", "c1.c2", []string{none, badly}, exitTasksFailed, "a change failed"},
-		{"application update web -f " + doc + " --wait --timeout 1ms", "c1.c2", []string{pending}, exitWaitOver, "not done after 1ms"},
-		{"application update web -f " + doc + " --wait --timeout 700ms", "c1.c2", []string{waiting}, exitWaitOver, "Dev/web1, change 4 waits: agent offline"},
-		{"application update web -f " + doc + " --wait", "c1.c2", []string{pending, signal}, exitFailed, "interrupted while waiting; the work continues"},
+		{"application update web -f " + doc + " --wait --timeout 1ms", "c1.c2",
+			[]string{pending}, exitWaitOver, "not done after 1ms"},
+		{"application update web -f " + doc + " --wait --timeout 700ms", "c1.c2", []string{waiting}, exitWaitOver,
+			"Dev/web1, change 4 waits: agent offline"},
+		{"application update web -f " + doc + " --wait", "c1.c2", []string{pending, signal}, exitFailed,
+			"interrupted while waiting; the work continues"},
 		{"host group update g -f " + doc + " --wait", "i1", []string{well}, exitDone, ""},
 		{"environment update e -f " + doc + " --wait", "i1", []string{badly}, exitTasksFailed, ""},
 		{"host reboot web1 -E e --check false --wait", "c1", []string{pending, badly}, exitTasksFailed, "a change failed"},
@@ -104,7 +112,12 @@ func TestSelectorBecomesAnAction(t *testing.T) {
 	}))
 	defer server.Close()
 	sh := &shell{t: t, dir: t.TempDir()}
-	sh.env = map[string]string{"MUSTER_API": server.URL + "/api", "MUSTER_USER": "u", "MUSTER_PASSWORD_FILE": sh.file("pw", "x"), "MUSTER_ORGANIZATION": "o"}
+	sh.env = map[string]string{
+		"MUSTER_API":           server.URL + "/api",
+		"MUSTER_USER":          "u",
+		"MUSTER_PASSWORD_FILE": sh.file("pw", "x"),
+		"MUSTER_ORGANIZATION":  "o",
+	}
 	for line, fields := range map[string]string{
 		"host install a":           `"install","application":"a"`,
 		"host uninstall a --purge": `"remove","application":"a","purge":true`,
@@ -141,7 +154,8 @@ func TestSelectorBecomesAnAction(t *testing.T) {
 			t.Fatalf("%s did not ask: %s", line, out)
 		}
 	}
-	if out := sh.ask("host delete -y -q env:e -q h*"); len(sent) != 2 || strings.Count(<-sent+<-sent, `"q":"env:e h*"`) != 2 {
+	if out := sh.ask("host delete -y -q env:e -q h*"); len(sent) != 2 ||
+		strings.Count(<-sent+<-sent, `"q":"env:e h*"`) != 2 {
 		t.Fatalf("one of two selectors is lost: %s", out)
 	}
 	for _, line := range []string{"host install h a -q h*", "setting set k v --host h -q h*"} {
@@ -161,7 +175,8 @@ func TestApplyStopsAtTheDefaultLimitOfTheOrganization(t *testing.T) {
 	expectPacedApply(t, "--batch all", `{"batch": "1"}`, 3)
 }
 
-// expectPacedApply applies three objects whose hosts fail, and checks how many are written. defaults are the organization's waves.
+// expectPacedApply applies three objects whose hosts fail, and checks how many are written. defaults are the
+// organization's waves.
 func expectPacedApply(t *testing.T, flags, defaults string, want int) {
 	t.Helper()
 	writes := make(chan string, 10)
@@ -182,7 +197,12 @@ func expectPacedApply(t *testing.T, flags, defaults string, want int) {
 	defer server.Close()
 	sh := &shell{t: t, dir: t.TempDir()}
 	dir := t.TempDir()
-	sh.env = map[string]string{"MUSTER_API": server.URL + "/api", "MUSTER_USER": "u", "MUSTER_PASSWORD_FILE": sh.file("pw", "x"), "MUSTER_ORGANIZATION": "o"}
+	sh.env = map[string]string{
+		"MUSTER_API":           server.URL + "/api",
+		"MUSTER_USER":          "u",
+		"MUSTER_PASSWORD_FILE": sh.file("pw", "x"),
+		"MUSTER_ORGANIZATION":  "o",
+	}
 	for _, name := range []string{"a", "b", "c"} {
 		folder := filepath.Join(dir, "environments", name)
 		if err := os.MkdirAll(folder, 0o700); err != nil {
@@ -192,7 +212,8 @@ func expectPacedApply(t *testing.T, flags, defaults string, want int) {
 			t.Fatal(err)
 		}
 	}
-	if out := sh.ask("apply -f " + dir + " " + flags); len(writes) != want || strings.Contains(out, "hosts have failed") != (want < 3) {
+	if out := sh.ask("apply -f " + dir + " " + flags); len(writes) != want ||
+		strings.Contains(out, "hosts have failed") != (want < 3) {
 		t.Errorf("%d writes, want %d: %s", len(writes), want, out)
 	}
 }

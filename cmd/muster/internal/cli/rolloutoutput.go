@@ -30,13 +30,18 @@ const (
 const keptStreamed = 128 << 10
 
 func rolloutOutputCommand() command {
-	return command{use: "output [ID]", short: "Show what its commands have printed, with equal results in one group", run: showRolloutOutput,
-		long:    "Show what the commands of a rollout have printed: see muster run. Output is kept for 7 days, and needs the group users or admin.",
+	return command{
+		use:   "output [ID]",
+		short: "Show what its commands have printed, with equal results in one group",
+		run:   showRolloutOutput,
+		long: "Show what the commands of a rollout have printed: see muster run. Output is kept for 7 days, " +
+			"and needs the group users or admin.",
 		example: "  muster rollout output\n  muster rollout output 3f9a1c07b2e4 --host web1\n  muster rollout output --follow",
 		flags: func(f *pflag.FlagSet) {
 			f.String("host", "", "only this host, as HOST or ENVIRONMENT/HOST")
 			f.BoolP("follow", "f", false, "show lines as they are printed, until the rollout ends")
-		}}
+		},
+	}
 }
 
 func showRolloutOutput(s *session) error {
@@ -87,8 +92,12 @@ type outputFollower struct {
 
 func (s *session) newOutputFollower(org, id string) *outputFollower {
 	return &outputFollower{
-		s: s, params: map[string]string{"org": org, "rollout": id}, status: newStatusLine(s.cmd.ErrOrStderr()),
-		streamed: map[string]string{}, shown: map[string]string{}, ended: map[string]bool{},
+		s:        s,
+		params:   map[string]string{"org": org, "rollout": id},
+		status:   newStatusLine(s.cmd.ErrOrStderr()),
+		streamed: map[string]string{},
+		shown:    map[string]string{},
+		ended:    map[string]bool{},
 	}
 }
 
@@ -169,7 +178,8 @@ func (f *outputFollower) isDone(state model.RolloutState, open []model.OutputGro
 	if state != model.RolloutRunning {
 		return !slices.ContainsFunc(open, func(g model.OutputGroup) bool { return g.State == model.RolloutRunning })
 	}
-	return !f.waitsForOffline && len(open) > 0 && !slices.ContainsFunc(open, func(g model.OutputGroup) bool { return !g.Offline })
+	return !f.waitsForOffline && len(open) > 0 &&
+		!slices.ContainsFunc(open, func(g model.OutputGroup) bool { return !g.Offline })
 }
 
 // showProgress prints the new lines of running commands, and on a terminal what is still open.
@@ -254,7 +264,8 @@ func (f *outputFollower) printRest(g model.OutputGroup) error {
 	return nil
 }
 
-// notStreamed returns the part of the stored output that follows the streamed one. If that is unknown, it returns all, and false.
+// notStreamed returns the part of the stored output that follows the streamed one. If that is unknown, it returns all,
+// and false.
 func notStreamed(streamed, stored string) (string, bool) {
 	if rest, ok := strings.CutPrefix(stored, streamed); ok {
 		return rest, true
@@ -309,7 +320,8 @@ func (f *outputFollower) printDocument(out model.RolloutOutput) error {
 			rows = append(rows, row)
 		}
 	}
-	return printStructs(f.s, rows, columns("HOST", "host", "STATE", "state", "EXIT", "exitStatus", "REASON", "reason", "OUTPUT", "output"))
+	return printStructs(f.s, rows,
+		columns("HOST", "host", "STATE", "state", "EXIT", "exitStatus", "REASON", "reason", "OUTPUT", "output"))
 }
 
 // finish names the hosts that have not run, and returns the outcome of the rollout as an error.
@@ -341,7 +353,10 @@ func (f *outputFollower) finish(ctx context.Context, open []model.OutputGroup) e
 	case p.Counts.Failed > 0:
 		return failedError(p.Counts.Failed, "host")
 	case len(open) > 0 && (p.State == model.RolloutRunning || p.State == model.RolloutSucceeded):
-		return &statusError{status: exitWaitOver, err: fmt.Errorf("offline hosts run it if they return in time: see muster rollout output %s", p.ID)}
+		return &statusError{
+			status: exitWaitOver,
+			err:    fmt.Errorf("offline hosts run it if they return in time: see muster rollout output %s", p.ID),
+		}
 	case p.State != model.RolloutSucceeded:
 		return &statusError{status: exitTasksFailed, err: errors.New("the rollout has not reached all its hosts")}
 	case p.Counts.Succeeded == 0:

@@ -25,10 +25,12 @@ func Execute(ctx context.Context, root *cobra.Command) int {
 	return exitStatus(err)
 }
 
-// refuseHelpOfProgram fails if a command that runs a program has printed its help instead, as for muster run web1 df -h.
+// refuseHelpOfProgram fails if a command that runs a program has printed its help instead, as for muster run web1 df
+// -h.
 func refuseHelpOfProgram(cmd *cobra.Command) error {
 	f := cmd.Flags()
-	if f.Changed("help") && strings.Contains(cmd.Use, "ARGUMENT...") && (f.NArg() > 1 || (f.NArg() == 1 && f.Changed("query"))) {
+	if f.Changed("help") && strings.Contains(cmd.Use, "ARGUMENT...") &&
+		(f.NArg() > 1 || (f.NArg() == 1 && f.Changed("query"))) {
 		return usagef("nothing was run, since -h and --help ask for this help: write -- before the program")
 	}
 	return nil
@@ -88,7 +90,8 @@ func refuseUnknownTopics(root *cobra.Command) {
 
 // clientCommands returns the commands that share the connection flags, and those for logins.
 func clientCommands(env func(string) string) []*cobra.Command {
-	all := append(nounCommands(), templateCommand(), machineCommand(), driftCommand(), rolloutCommand(), inventoryCommand(), hostCommand(),
+	all := append(nounCommands(), templateCommand(), machineCommand(), driftCommand(),
+		rolloutCommand(), inventoryCommand(), hostCommand(),
 		accountCommand(), logCommand(), clusterCommand(), webCommand(), sshCommand())
 	var cmds []*cobra.Command
 	for _, c := range slices.Concat(all, folderCommands(), siteCommands()) {
@@ -102,7 +105,8 @@ func connectionFlags(f *pflag.FlagSet) {
 	f.String("api", "", "root of the API, ending in /api ($MUSTER_API; default "+defaultAPI+")")
 	f.String("user", "", "user name ($MUSTER_USER)")
 	f.String("password-file", "", "file with the password ($MUSTER_PASSWORD_FILE)")
-	f.String("appkey-file", "", "file with the token of an application key, used instead of the user ($MUSTER_APPKEY_FILE)")
+	f.String("appkey-file", "",
+		"file with the token of an application key, used instead of the user ($MUSTER_APPKEY_FILE)")
 	f.Bool("dry-run", false, "only show what would be done: hosts, tasks, and differences in files")
 	f.String("plan", "", "do exactly what --dry-run has shown under this `ID`, or nothing")
 	passageFlags(f)
@@ -110,5 +114,6 @@ func connectionFlags(f *pflag.FlagSet) {
 }
 
 func outputFlag(f *pflag.FlagSet) {
-	f.StringP("output", "o", formTable, "table, wide, csv, json, yaml, name or jsonpath=EXPRESSION: see muster help output")
+	f.StringP("output", "o", formTable,
+		"table, wide, csv, json, yaml, name or jsonpath=EXPRESSION: see muster help output")
 }

@@ -37,9 +37,15 @@ func followFlags(f *pflag.FlagSet) {
 
 func runCommand() command {
 	return command{
-		use: "run [HOST] [COMMAND]", short: "Ask hosts to execute an inventory command", long: runHelp, in: []string{"org", "env"},
-		example: "  muster inventory run facter -q 'env:prod'\n  muster inventory run -c facter -n all\n  muster inventory run web1 ps --full",
-		run:     startRun, waits: waitsItself, waitHelp: "also wait for hosts that are offline",
+		use:   "run [HOST] [COMMAND]",
+		short: "Ask hosts to execute an inventory command",
+		long:  runHelp,
+		in:    []string{"org", "env"},
+		example: "  muster inventory run facter -q 'env:prod'\n  muster inventory run -c facter -n all\n" +
+			"  muster inventory run web1 ps --full",
+		run:      startRun,
+		waits:    waitsItself,
+		waitHelp: "also wait for hosts that are offline",
 		flags: func(f *pflag.FlagSet) {
 			selectorFlags(f)
 			followFlags(f)
@@ -51,14 +57,32 @@ func runCommand() command {
 
 func runsCommand() command {
 	const example = "  muster inventory runs list"
-	return command{use: "runs", short: "Earlier runs of inventory commands, and those that wait for hosts", example: example, sub: []command{
-		{use: "list", short: "List the runs, newest first", route: "inventory.runs.list", list: true, columns: columns(
-			"ID", "id", "COMMAND", "command", "STATE", "state", "HOSTS", "hosts", "ANSWERED", "answered", "FAILED", "failed", "BY", "by", "CREATED", "created", "SELECTOR", "q")},
-		{use: "show RUN", short: "Show the responses to a run, and the hosts that it waits for", route: "inventory.runs.show", flags: followFlags,
-			waits: waitsItself, waitHelp: "also wait for hosts that are offline",
-			send: func(s *session, op client.Op) error { return s.followRun(op.Params["org"], op.Params["run"]) }},
-		{use: "cancel RUN", short: "Stop asking the hosts that have not responded", route: "inventory.runs.cancel"},
-	}}
+	return command{
+		use:     "runs",
+		short:   "Earlier runs of inventory commands, and those that wait for hosts",
+		example: example,
+		sub: []command{
+			{
+				use:   "list",
+				short: "List the runs, newest first",
+				route: "inventory.runs.list",
+				list:  true,
+				columns: columns(
+					"ID", "id", "COMMAND", "command", "STATE", "state", "HOSTS", "hosts", "ANSWERED", "answered",
+					"FAILED", "failed", "BY", "by", "CREATED", "created", "SELECTOR", "q"),
+			},
+			{
+				use:      "show RUN",
+				short:    "Show the responses to a run, and the hosts that it waits for",
+				route:    "inventory.runs.show",
+				flags:    followFlags,
+				waits:    waitsItself,
+				waitHelp: "also wait for hosts that are offline",
+				send:     func(s *session, op client.Op) error { return s.followRun(op.Params["org"], op.Params["run"]) },
+			},
+			{use: "cancel RUN", short: "Stop asking the hosts that have not responded", route: "inventory.runs.cancel"},
+		},
+	}
 }
 
 func startRun(s *session) (err error) {
@@ -137,8 +161,11 @@ func (s *session) followRun(org, id string) error {
 	if err != nil {
 		return err
 	}
-	ctx, cancel := context.WithTimeoutCause(s.ctx, timeout, &statusError{status: exitWaitOver,
-		err: fmt.Errorf("not all hosts have answered after %s; the run continues: see muster inventory runs show %s", timeout, id)})
+	ctx, cancel := context.WithTimeoutCause(s.ctx, timeout, &statusError{
+		status: exitWaitOver,
+		err: fmt.Errorf("not all hosts have answered after %s; the run continues: see muster inventory runs show %s",
+			timeout, id),
+	})
 	defer cancel()
 	status := newStatusLine(s.cmd.ErrOrStderr())
 	values := !s.on("summary") && s.form != "name"
@@ -177,7 +204,8 @@ func (s *session) valueOfAnswer(org string, a spec.RunAnswer) json.RawMessage {
 	}
 	var doc spec.Document
 	op := client.Op{
-		Name: "host.inventory.documents.show", Query: url.Values{"version": {strconv.Itoa(a.Version)}},
+		Name:   "host.inventory.documents.show",
+		Query:  url.Values{"version": {strconv.Itoa(a.Version)}},
 		Params: map[string]string{"org": org, "env": a.Environment, "host": a.Host, "command": a.Command},
 	}
 	if err := s.cl.Call(s.ctx, op, &doc); err != nil {
@@ -216,7 +244,8 @@ func (s *session) finishRun(p spec.RunProgress, answers []spec.RunAnswer) error 
 		}
 		answers = append(answers, missing)
 	}
-	cols := columns("HOST", "host", "ENVIRONMENT", "environment", "STATUS", "status", "VERSION", "version", "EXIT", "exitStatus", "MS", "durationMs", "ERROR", "error", "VALUE", "value")
+	cols := columns("HOST", "host", "ENVIRONMENT", "environment", "STATUS", "status", "VERSION", "version",
+		"EXIT", "exitStatus", "MS", "durationMs", "ERROR", "error", "VALUE", "value")
 	if s.tabular() {
 		s.note("%d of %d host(s) answered, %d failed", p.Answered, p.Hosts, p.Failed)
 	} else if err := printStructs(s, answers, cols); err != nil {

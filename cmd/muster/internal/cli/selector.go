@@ -48,8 +48,8 @@ func selectorFlags(f *pflag.FlagSet) {
 	f.BoolP("yes", "y", false, "do not ask, even if the selector has bare words")
 }
 
-// selector returns a selector that is narrowed to the environment of -E. The default environment does not count, so that a
-// selector means the same everywhere.
+// selector returns a selector that is narrowed to the environment of -E. The default environment does not count, so
+// that a selector means the same everywhere.
 func (s *session) selector(text string) string {
 	if env := s.text("environment"); env != "" {
 		return bothSelectors(text, model.Term("env", env))
@@ -57,7 +57,8 @@ func (s *session) selector(text string) string {
 	return text
 }
 
-// bothSelectors returns the selector of the hosts that match two selectors. If one is invalid it returns that one, for its error.
+// bothSelectors returns the selector of the hosts that match two selectors. If one is invalid it returns that one, for
+// its error.
 func bothSelectors(a, b string) string {
 	parts := []string{a, b}
 	for i, text := range parts {
@@ -139,8 +140,8 @@ func (s *session) noteWarnings(warnings []string) {
 	}
 }
 
-// confirmedSelector returns the selector of -q for an action. If it has bare words, or the action cannot be undone, the hosts are
-// shown and the user is asked; the result then selects exactly those.
+// confirmedSelector returns the selector of -q for an action. If it has bare words, or the action cannot be undone, the
+// hosts are shown and the user is asked; the result then selects exactly those.
 func (s *session) confirmedSelector(action string, irreversible bool) (string, error) {
 	query := s.selector(s.text("query"))
 	list, err := s.selectedHosts(query)
@@ -186,7 +187,8 @@ func ProtectSelectors(root *cobra.Command, args []string) []string {
 			flag = flags.Lookup(arg[2:])
 		case len(arg) == 2:
 			flag = flags.ShorthandLookup(arg[1:])
-		case flags.ShorthandLookup(arg[1:2]) == nil, arg[1] == 'o' && (printer{form: strings.TrimPrefix(arg[2:], "=")}).checkForm() != nil:
+		case flags.ShorthandLookup(arg[1:2]) == nil,
+			arg[1] == 'o' && (printer{form: strings.TrimPrefix(arg[2:], "=")}).checkForm() != nil:
 			out[i] = " " + arg
 		}
 		if flag != nil && flag.NoOptDefVal == "" {
@@ -215,7 +217,10 @@ func completeSelector(env func(string) string) cobra.CompletionFunc {
 }
 
 func selectorTopic() *cobra.Command {
-	return &cobra.Command{Use: "selectors", Short: "How to select hosts", Long: `A selector is a list of terms. A host must match all of them:
+	return &cobra.Command{
+		Use:   "selectors",
+		Short: "How to select hosts",
+		Long: `A selector is a list of terms. A host must match all of them:
 
   web*                     a pattern of the name; * alone is all hosts
   web                      a bare word: part of the name, address or id. Actions then ask, or need --yes
@@ -239,5 +244,6 @@ quotes. Braces hold an expression with arithmetic, regular expressions, or two k
 A selector covers the whole organization. -E narrows it; MUSTER_ENVIRONMENT does not.`,
 		Example: `  muster host list 'app:web env:prod -state:ready'
   muster host list 'package.openssl<3.0.15'
-  muster host list '(app:web or label.tier:web) {setting.workers > fact.cpus * 2}'`}
+  muster host list '(app:web or label.tier:web) {setting.workers > fact.cpus * 2}'`,
+	}
 }

@@ -9,7 +9,9 @@ import (
 func TestNegatedTermsAreNotFlags(t *testing.T) {
 	root := Root("test", func(string) string { return "" })
 	args := strings.Fields("host list -state:ready -os:debian -ojson --sort -name -q -app:web -Oacme -db*")
-	want := []string{"host", "list", " -state:ready", " -os:debian", "-ojson", "--sort", "-name", "-q", "-app:web", "-Oacme", " -db*"}
+	want := []string{
+		"host", "list", " -state:ready", " -os:debian", "-ojson", "--sort", "-name", "-q", "-app:web", "-Oacme", " -db*",
+	}
 	if got := ProtectSelectors(root, args); !slices.Equal(got, want) {
 		t.Errorf("the arguments are %q", got)
 	}

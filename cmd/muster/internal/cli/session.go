@@ -144,7 +144,15 @@ func (s *session) clientOf(root string) (*client.Client, error) {
 	if err != nil {
 		return nil, err
 	}
-	cfg := client.Config{URL: root, User: s.value("user"), RetryFor: writeTimeout, DryRun: s.peek("dry-run") == "true", Waves: query, Warn: s.noteWarnings, HTTP: s.http}
+	cfg := client.Config{
+		URL:      root,
+		User:     s.value("user"),
+		RetryFor: writeTimeout,
+		DryRun:   s.peek("dry-run") == "true",
+		Waves:    query,
+		Warn:     s.noteWarnings,
+		HTTP:     s.http,
+	}
 	cfg.Plan = s.peek("plan")
 	appkey := s.value("appkey-file")
 	password := ""
@@ -153,7 +161,8 @@ func (s *session) clientOf(root string) (*client.Client, error) {
 	}
 	switch given := s.cmd.Flags().Changed; {
 	case appkey != "" && (given("user") || given("password-file")):
-		return nil, usagef("an application key is used instead of a user: leave out --user and --password-file, or --appkey-file and MUSTER_APPKEY_FILE")
+		return nil, usagef("an application key is used instead of a user: leave out --user and --password-file, " +
+			"or --appkey-file and MUSTER_APPKEY_FILE")
 	case appkey != "":
 		cfg.AppKey, err = readSecret(appkey)
 	case cfg.User != "" && password == "":
@@ -163,7 +172,8 @@ func (s *session) clientOf(root string) (*client.Client, error) {
 	default:
 		var at login
 		if at, err = s.loginAt(root); err == nil && at.Token == "" {
-			return nil, usagef("who calls? log in with muster login, or set MUSTER_USER and MUSTER_PASSWORD_FILE, or MUSTER_APPKEY_FILE")
+			return nil, usagef(
+				"who calls? log in with muster login, or set MUSTER_USER and MUSTER_PASSWORD_FILE, or MUSTER_APPKEY_FILE")
 		}
 		cfg.URL = at.Server
 		cfg.JWT = at.Token

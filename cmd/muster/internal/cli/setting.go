@@ -29,31 +29,89 @@ func extendSetting(n noun, c *command) {
 	}
 	value := columns("KEY", "key", "VALUE", "value", "FROM", "from")
 	c.sub = append(c.sub,
-		command{use: "set KEY [VALUE]", short: "Set the value of a setting, or create it", route: "settings.bulk", level: n.level, extra: 2, waits: waitsForAll, request: setSetting, send: sendSetting,
-			long: "Set the value of a setting, or create it. The value is a string, unless it is valid JSON that templates print as you typed it:\n" +
-				"8080, true, lists and objects are JSON, but 3.10, 007 and 1e3 are strings. If the schema requires a string, the value is one.\n\n" +
-				"The value - is asked for, or read from standard input without its last line break. Give secrets and long strings like that.\n\n" +
-				"With --generate or --hosts, Muster supplies the value. With --secret it is a string, and is read like - if you leave it out.",
+		command{
+			use:     "set KEY [VALUE]",
+			short:   "Set the value of a setting, or create it",
+			route:   "settings.bulk",
+			level:   n.level,
+			extra:   2,
+			waits:   waitsForAll,
+			request: setSetting,
+			send:    sendSetting,
+			long: "Set the value of a setting, or create it. The value is a string, unless it is valid JSON that templates " +
+				"print as you typed it:\n" +
+				"8080, true, lists and objects are JSON, but 3.10, 007 and 1e3 are strings. If the schema requires a string, " +
+				"the value is one.\n\n" +
+				"The value - is asked for, or read from standard input without its last line break. " +
+				"Give secrets and long strings like that.\n\n" +
+				"With --generate or --hosts, Muster supplies the value. With --secret it is a string, and is read like - if you " +
+				"leave it out.",
 			flags: func(f *pflag.FlagSet) {
 				f.Bool("string", false, "use the value as a string, even if it is valid JSON")
 				f.Bool("json", false, "use the value as JSON, even a number that templates print differently")
 				f.Bool("secret", false, "make the setting secret")
 				f.Bool("generate", false, "store a new secret of random letters and digits")
 				f.Int("length", 32, "with --generate: the number of characters")
-				f.String("hosts", "", "keep the value a list of the hosts that match this selector, each with name, environment and address")
-			}},
-		command{use: "seal KEY", short: "Encrypt a secret for a site in git", route: "organizations.sealing-key.show", extra: 1, run: sealSetting, without: []string{"no-handlers"},
-			long: "Encrypt the value on standard input, without its last line break, and print it for the file of a site. Only the server can open it,\n" +
-				"and only as this key at the level that the flags name. Environment, role and host need not exist yet. Nothing is stored.",
-			example: "  muster setting seal tls_key --no-environment < site.key\n  muster setting seal db_password --role database"},
-		command{use: "origin KEY", short: "Show the value for an application on a host, and where it comes from", route: "host.applications.origin-settings.show", columns: value},
-		command{use: "explain KEY", short: "Show why a setting has its value: all candidates, the one in use, and the targets of links", route: "settings.explain.show", level: n.level, send: explain},
-		command{use: "effective", short: "List the values that apply at a level, and where each comes from", route: "settings.explain.list", level: n.level, list: true,
-			columns: columns("KEY", "key", "VALUE", "value", "FROM", "from")},
-		command{use: "tree", short: "Show all settings of an organization at all levels", route: "tree.settings.list", send: settingTree},
-		command{use: "impact KEY", short: "Show what a change of a setting would affect: handlers on hosts, and links and files that no handler writes", route: "settings.impact.show", level: n.level,
-			columns: columns("HANDLERS", "settingHandlerContexts", "OTHERS", "otherResources", "ORCHESTRATIONS", "orchestrationHandlerExecution")},
-		command{use: "properties", short: "List the properties of packages and modules", route: "application_properties.list", level: n.level, list: true, columns: columns("ID", "id", "VALUE", "value")})
+				f.String("hosts", "",
+					"keep the value a list of the hosts that match this selector, each with name, environment and address")
+			},
+		},
+		command{
+			use:     "seal KEY",
+			short:   "Encrypt a secret for a site in git",
+			route:   "organizations.sealing-key.show",
+			extra:   1,
+			run:     sealSetting,
+			without: []string{"no-handlers"},
+			long: "Encrypt the value on standard input, without its last line break, and print it for the file of a site. " +
+				"Only the server can open it,\n" +
+				"and only as this key at the level that the flags name. Environment, role and host need not exist yet. " +
+				"Nothing is stored.",
+			example: "  muster setting seal tls_key --no-environment < site.key\n  muster setting seal db_password --role database",
+		},
+		command{
+			use:     "origin KEY",
+			short:   "Show the value for an application on a host, and where it comes from",
+			route:   "host.applications.origin-settings.show",
+			columns: value,
+		},
+		command{
+			use:   "explain KEY",
+			short: "Show why a setting has its value: all candidates, the one in use, and the targets of links",
+			route: "settings.explain.show",
+			level: n.level,
+			send:  explain,
+		},
+		command{
+			use:     "effective",
+			short:   "List the values that apply at a level, and where each comes from",
+			route:   "settings.explain.list",
+			level:   n.level,
+			list:    true,
+			columns: columns("KEY", "key", "VALUE", "value", "FROM", "from"),
+		},
+		command{
+			use:   "tree",
+			short: "Show all settings of an organization at all levels",
+			route: "tree.settings.list",
+			send:  settingTree,
+		},
+		command{
+			use:   "impact KEY",
+			short: "Show what a change of a setting would affect: handlers on hosts, and links and files that no handler writes",
+			route: "settings.impact.show",
+			level: n.level,
+			columns: columns("HANDLERS", "settingHandlerContexts", "OTHERS", "otherResources",
+				"ORCHESTRATIONS", "orchestrationHandlerExecution"),
+		},
+		command{
+			use:     "properties",
+			short:   "List the properties of packages and modules",
+			route:   "application_properties.list",
+			level:   n.level,
+			list:    true,
+			columns: columns("ID", "id", "VALUE", "value"),
+		})
 }
 
 // maxTypedValue is the size of a value on standard input, in bytes.
@@ -131,7 +189,9 @@ func setSetting(s *session, op *client.Op) error {
 
 // valueSources returns the given flags of setting set that make the value more than plain data.
 func (s *session) valueSources() []string {
-	return slices.DeleteFunc([]string{"generate", "hosts", "secret"}, func(name string) bool { return !s.cmd.Flags().Changed(name) || s.peek(name) == "false" })
+	return slices.DeleteFunc([]string{"generate", "hosts", "secret"}, func(name string) bool {
+		return !s.cmd.Flags().Changed(name) || s.peek(name) == "false"
+	})
 }
 
 // fillSecret gives a setting the secret value of the command line. The rest of its schema stays.
@@ -175,7 +235,8 @@ func sealSetting(s *session) error {
 	if err != nil {
 		return err
 	}
-	path, _ = url.PathUnescape(strings.SplitN(strings.Trim(path, "/"), "/", 3)[2]) // below the organization; Target has escaped it
+	// below the organization; Target has escaped it
+	path, _ = url.PathUnescape(strings.SplitN(strings.Trim(path, "/"), "/", 3)[2])
 	key, err := s.cl.GetSealingKey(s.ctx, op.Params["org"])
 	if err != nil {
 		return err
@@ -197,8 +258,8 @@ func sealSetting(s *session) error {
 	return err
 }
 
-// sendSetting sends a setting, and again as text if the server refuses the value: the schema may want a string that reads as JSON. It
-// prints the value before and after.
+// sendSetting sends a setting, and again as text if the server refuses the value: the schema may want a string that
+// reads as JSON. It prints the value before and after.
 func sendSetting(s *session, op client.Op) error {
 	before := s.shownSetting(op)
 	err := s.cl.Call(s.ctx, op, nil)
@@ -233,7 +294,12 @@ func sendSetting(s *session, op client.Op) error {
 
 // warnUnused prints a warning if nothing uses a new setting, since its key may be misspelled.
 func (s *session) warnUnused(bulk client.Op) {
-	op := client.Op{Name: "settings.explain.show", Level: bulk.Level, Params: maps.Clone(bulk.Params), Query: url.Values{"check_use": {"true"}, "obfuscate": {"true"}}}
+	op := client.Op{
+		Name:   "settings.explain.show",
+		Level:  bulk.Level,
+		Params: maps.Clone(bulk.Params),
+		Query:  url.Values{"check_use": {"true"}, "obfuscate": {"true"}},
+	}
 	op.Params["key"] = s.args[0]
 	var e model.Explanation
 	if strings.HasPrefix(bulk.Name, "hostgroups.") || s.cl.Call(s.ctx, op, &e) != nil || !e.Unused {
@@ -243,7 +309,8 @@ func (s *session) warnUnused(bulk client.Op) {
 	if e.Similar != "" {
 		hint = fmt.Sprintf(": is %q meant?", e.Similar)
 	}
-	s.note("%s", oneLine(fmt.Sprintf("warning: no template, parameter, handler or other setting names %q%s", s.args[0], hint)))
+	s.note("%s",
+		oneLine(fmt.Sprintf("warning: no template, parameter, handler or other setting names %q%s", s.args[0], hint)))
 }
 
 // noSetting is the text for a setting that does not exist.
@@ -251,7 +318,12 @@ const noSetting = "(none)"
 
 // showOp returns the operation that reads the setting which a bulk operation writes.
 func (s *session) showOp(bulk client.Op) client.Op {
-	op := client.Op{Name: "settings.show", Level: bulk.Level, Params: maps.Clone(bulk.Params), Query: url.Values{"obfuscate": bulk.Query["obfuscate"]}}
+	op := client.Op{
+		Name:   "settings.show",
+		Level:  bulk.Level,
+		Params: maps.Clone(bulk.Params),
+		Query:  url.Values{"obfuscate": bulk.Query["obfuscate"]},
+	}
 	if route := routeNamed(strings.TrimSuffix(bulk.Name, "bulk")+"show", bulk.Level); route.Name != "" {
 		op.Name = route.Name
 	}
@@ -284,7 +356,8 @@ func explain(s *session, op client.Op) error {
 	if err := s.cl.Call(s.ctx, op, &whole); err != nil {
 		return err
 	}
-	if err := s.printOne(whole, columns("KEY", "key", "VALUE", "value", "FROM", "from", "LINKS TO", "way")); err != nil || !s.tabular() {
+	if err := s.printOne(whole, columns("KEY", "key", "VALUE", "value", "FROM", "from", "LINKS TO", "way")); err != nil ||
+		!s.tabular() {
 		return err
 	}
 	var doc struct {
@@ -298,5 +371,6 @@ func explain(s *session, op client.Op) error {
 		s.note("%s", oneLine("warning: "+doc.Problem))
 	}
 	_, _ = fmt.Fprintln(s.w)
-	return s.printList(doc.Candidates, columns("COUNTS", "counts", "VALUE", "value", "KIND", "kind", "FINAL", "final", "WHY NOT", "why", "CANDIDATE", "from"))
+	return s.printList(doc.Candidates, columns("COUNTS", "counts", "VALUE", "value", "KIND", "kind",
+		"FINAL", "final", "WHY NOT", "why", "CANDIDATE", "from"))
 }

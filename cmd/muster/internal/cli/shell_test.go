@@ -40,14 +40,20 @@ func newShellWith(t *testing.T, agents api.Agents) *shell {
 	t.Helper()
 	sh := &shell{t: t, db: statetest.New(t, orchestrate.Tables()...), dir: t.TempDir()}
 	cheap := auth.Hasher{MemoryKiB: 8}
-	a, err := api.New(api.Config{Store: sh.db, Hasher: cheap, Log: discard(), Agents: agents, EnrollToken: func(tx *state.Tx, _, envID string, uses int, expires time.Time) (string, string, error) {
-		pub, _, err := ed25519.GenerateKey(rand.Reader)
-		if err != nil {
-			return "", "", err
-		}
-		_, err = orchestrate.CreateEnrollToken(tx, envID, "t1", pub, uses, expires, tx.Actor())
-		return "t1", "muster-enroll-1.abc", err
-	}})
+	a, err := api.New(api.Config{
+		Store:  sh.db,
+		Hasher: cheap,
+		Log:    discard(),
+		Agents: agents,
+		EnrollToken: func(tx *state.Tx, _, envID string, uses int, expires time.Time) (string, string, error) {
+			pub, _, err := ed25519.GenerateKey(rand.Reader)
+			if err != nil {
+				return "", "", err
+			}
+			_, err = orchestrate.CreateEnrollToken(tx, envID, "t1", pub, uses, expires, tx.Actor())
+			return "t1", "muster-enroll-1.abc", err
+		},
+	})
 	if err != nil {
 		t.Fatalf("make the API: %v", err)
 	}
@@ -60,8 +66,12 @@ func newShellWith(t *testing.T, agents api.Agents) *shell {
 	}); err != nil {
 		t.Fatalf("first start: %v", err)
 	}
-	sh.env = map[string]string{"MUSTER_API": server.URL + "/api", "MUSTER_USER": "admin",
-		"MUSTER_PASSWORD_FILE": sh.file("pw", "correct horse\n"), "MUSTER_ORGANIZATION": "acme"}
+	sh.env = map[string]string{
+		"MUSTER_API":           server.URL + "/api",
+		"MUSTER_USER":          "admin",
+		"MUSTER_PASSWORD_FILE": sh.file("pw", "correct horse\n"),
+		"MUSTER_ORGANIZATION":  "acme",
+	}
 	return sh
 }
 

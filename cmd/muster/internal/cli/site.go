@@ -24,18 +24,29 @@ import (
 // siteCommands returns the commands for a site that need no server.
 func siteCommands() []command {
 	return []command{
-		{use: "init [DIR]", short: "Write a new site: the folder that describes an organization", run: initSite, access: offline, in: []string{"org"},
+		{
+			use:    "init [DIR]",
+			short:  "Write a new site: the folder that describes an organization",
+			run:    initSite,
+			access: offline,
+			in:     []string{"org"},
 			long: `Write a commented site that applies as it is: muster.yaml, one application, and JSON Schemas with which editors complete
 and check them. No existing file is replaced. To begin with what an organization has, use muster export --site.`,
-			example: "  muster init site -O acme\n  muster apply -f site --dry-run"},
-		{use: "validate [DIR]", short: "Check a site, without a server", run: validateSite, access: offline,
+			example: "  muster init site -O acme\n  muster apply -f site --dry-run",
+		},
+		{
+			use:    "validate [DIR]",
+			short:  "Check a site, without a server",
+			run:    validateSite,
+			access: offline,
 			long: `Check a site without a server and without its secrets: the YAML, keys and types, selectors, applications and their
 templates. Each mistake is printed with file and line, and the exit status is 2. What depends on hosts is checked by
 muster apply --dry-run.`,
 			example: "  muster validate site\n  muster validate --schema site > site/.schema/site.json",
 			flags: func(f *pflag.FlagSet) {
 				f.String("schema", "", "print a JSON Schema instead: site for muster.yaml, application, or a key like roles")
-			}},
+			},
+		},
 	}
 }
 
@@ -110,16 +121,20 @@ func initSite(s *session) error {
 	names := slices.Sorted(maps.Keys(files))
 	for _, name := range names {
 		if _, err := os.Lstat(filepath.Join(dir, name)); !errors.Is(err, fs.ErrNotExist) {
-			return model.Errorf(model.Conflict, "%s exists already, or cannot be read: choose another folder; nothing was written", filepath.Join(dir, name))
+			return model.Errorf(model.Conflict,
+				"%s exists already, or cannot be read: choose another folder; nothing was written", filepath.Join(dir, name))
 		}
 	}
 	for _, name := range names {
 		file := filepath.Join(dir, name)
-		if err := cmp.Or(os.MkdirAll(filepath.Dir(file), 0o755), os.WriteFile(file, files[name], 0o644)); err != nil { //nolint:gosec // it is for git
+		if err := cmp.Or(os.MkdirAll(filepath.Dir(file), 0o755),
+			os.WriteFile(file, files[name], 0o644)); err != nil { //nolint:gosec // it is for git
 			return fmt.Errorf("writing the site: %w", err)
 		}
 	}
-	s.note("%s", oneLine(fmt.Sprintf("wrote the site %s for organization %s: edit %s, then run muster apply -f %s --dry-run", name, org, filepath.Join(dir, folder.SiteFile), dir)))
+	s.note("%s",
+		oneLine(fmt.Sprintf("wrote the site %s for organization %s: edit %s, then run muster apply -f %s --dry-run",
+			name, org, filepath.Join(dir, folder.SiteFile), dir)))
 	return nil
 }
 
@@ -179,7 +194,10 @@ func checkTemplates(app *model.Application, contents map[string][]byte) error {
 func (s *session) compareSite(local, server *folder.Tree) (*folder.SiteComparison, error) {
 	var created, ofAnySite []string
 	if server != nil {
-		sites, err := client.List[model.Site](s.ctx, s.cl, client.Op{Name: "sites.list", Params: map[string]string{"org": local.Organization}})
+		sites, err := client.List[model.Site](s.ctx, s.cl, client.Op{
+			Name:   "sites.list",
+			Params: map[string]string{"org": local.Organization},
+		})
 		if err != nil {
 			return nil, err
 		}
@@ -199,7 +217,12 @@ func (s *session) compareSite(local, server *folder.Tree) (*folder.SiteCompariso
 // siteOp returns the request that applies the differences of a site.
 func (s *session) siteOp(c comparison) (client.Op, error) {
 	writes, err := c.site.Writes(s.ctx, s.cl, c.local.Organization)
-	return client.Op{Name: "sites.apply", Params: map[string]string{"org": c.local.Organization}, Body: writes, Strict: true}, err
+	return client.Op{
+		Name:   "sites.apply",
+		Params: map[string]string{"org": c.local.Organization},
+		Body:   writes,
+		Strict: true,
+	}, err
 }
 
 // planSite returns what a request of siteOp would change on hosts.
@@ -219,10 +242,12 @@ func (s *session) applySite(c comparison) ([]folder.Difference, error) {
 	var first []folder.Difference
 	bound := s.peek("plan") != ""
 	if c.newOrganization && bound {
-		return nil, model.Errorf(model.Conflict, "the organization %q does not exist, so it has no plans; nothing was done", c.local.Organization)
+		return nil, model.Errorf(model.Conflict, "the organization %q does not exist, so it has no plans; nothing was done",
+			c.local.Organization)
 	}
 	if c.newOrganization && !s.on("dry-run") { // the writes of a site need their organization
-		if err := s.cl.Call(s.ctx, client.Op{Name: "organizations.create", Body: map[string]string{"name": c.local.Organization}}, nil); err != nil {
+		if err := s.cl.Call(s.ctx,
+			client.Op{Name: "organizations.create", Body: map[string]string{"name": c.local.Organization}}, nil); err != nil {
 			return nil, err
 		}
 		s.note("%s", oneLine("created organization "+c.local.Organization))
@@ -281,7 +306,8 @@ func (s *session) checkPlan(op client.Op, secrets []string) error {
 		}
 	}
 	if failure := firstFailure(p); !s.on("force") && failure != "" {
-		return model.Errorf(model.Invalid, "%s; nothing was done: correct the site, or give --force to apply it all the same", failure)
+		return model.Errorf(model.Invalid, "%s; nothing was done: correct the site, or give --force to apply it all the same",
+			failure)
 	}
 	if p.Unchecked > 0 {
 		s.note("warning: %d of %d hosts were not checked for steps that would fail: give --canary, or waves to their environments", p.Unchecked, p.Count)
@@ -317,8 +343,8 @@ func firstFailure(p *model.Plan) string {
 // formMarkdown is the output of muster diff for a pull request.
 const formMarkdown = "markdown"
 
-// printMarkdown prints the differences of a folder as a comment, for a site with the plan for its hosts. If applying would be refused, the
-// comment says so, and so does the error.
+// printMarkdown prints the differences of a folder as a comment, for a site with the plan for its hosts. If applying
+// would be refused, the comment says so, and so does the error.
 func (s *session) printMarkdown(c comparison) (refused error) {
 	var b, objects, hosts strings.Builder
 	fmt.Fprintf(&b, "### Muster: objects that differ: %d\n", len(c.all))

@@ -78,7 +78,8 @@ func TestSiteIsOneRolloutWithOneChangePerHost(t *testing.T) {
 		e.edit("muster.yaml", "hello", "hi")
 		e.edit("muster.yaml", "port: 80", "port: 81")
 		e.edit("applications/web.yaml", "v1", "v2")
-		if got := e.ok("apply --dry-run -f " + e.folder); strings.Count(got, "+hi v2 81") != 1 || !strings.Contains(got, "+ application extra") {
+		if got := e.ok("apply --dry-run -f " + e.folder); strings.Count(got, "+hi v2 81") != 1 ||
+			!strings.Contains(got, "+ application extra") {
 			t.Errorf("the plan: %s", got)
 		}
 		rollouts := len(state.Keys[model.RolloutRow](e.db.Local(), model.ObjectsOf(site.Org)))
@@ -104,17 +105,23 @@ func TestSecondApplyOfASiteWritesNothingAndAnEditShowsInDiff(t *testing.T) {
 	if e.db.Local().Index() != before {
 		t.Error("the second apply wrote")
 	}
-	for _, line := range []string{"setting set greeting edited", "environment update Dev --drift enforce", "file update motd --application web --owner nobody",
-		"parameter create more --key more --application web"} {
+	for _, line := range []string{
+		"setting set greeting edited",
+		"environment update Dev --drift enforce",
+		"file update motd --application web --owner nobody",
+		"parameter create more --key more --application web",
+	} {
 		e.ok(line)
 		e.expect("diff --detailed-exitcode "+e.folder, exitDifferences, "")
 		e.ok("apply -f " + e.folder)
 		e.unchanged()
 	}
 	e.ok("setting set greeting nearer -E Dev") // no apply removes it
-	e.expect("diff --detailed-exitcode "+e.folder, exitDifferences, "settings/greeting of environment Dev is not in the site")
+	e.expect("diff --detailed-exitcode "+e.folder, exitDifferences,
+		"settings/greeting of environment Dev is not in the site")
 	e.edit("applications/web.yaml", "v1", "```")
-	if got := e.ok("diff -o markdown " + e.folder); !strings.Contains(got, "````text\n~ application web") || !strings.Contains(got, "### Hosts") || !strings.Contains(got, "Dev/h00") {
+	if got := e.ok("diff -o markdown " + e.folder); !strings.Contains(got, "````text\n~ application web") ||
+		!strings.Contains(got, "### Hosts") || !strings.Contains(got, "Dev/h00") {
 		t.Error(got)
 	}
 }
@@ -126,7 +133,8 @@ func TestBrokenTemplateOfASiteStopsAtTheCanaryUntilItIsCorrected(t *testing.T) {
 	e.refuses("", exitFailed, "would fail on Dev/h00")
 	e.edit("applications/web.yaml", "${missing}", "broken")
 	for _, port := range []string{"81", "82"} { // an edit that is no correction stops there, too
-		e.writeSite("muster.yaml", strings.Replace(strings.Split(shopFile, "hosts:")[0], "80", port, 1), "applications/web.yaml", strings.Replace(webFile, "v1", "broken", 1))
+		e.writeSite("muster.yaml", strings.Replace(strings.Split(shopFile, "hosts:")[0], "80", port, 1),
+			"applications/web.yaml", strings.Replace(webFile, "v1", "broken", 1))
 		e.ok("apply --canary h00 -f " + e.folder)
 		site.Settle()
 		e.expect("apply --wait -f "+e.folder, exitTasksFailed, "hosts wait for rollout")
@@ -161,24 +169,31 @@ func TestTypicalMistakesInASiteNameFileAndLine(t *testing.T) {
 	e, _ := shop(t, 0)
 	const top, app = "muster.yaml", "applications/web.yaml"
 	for _, c := range [][4]string{
-		{top, "    applications", "   settings: {}\n  applications", `muster.yaml:11: hosts.applications: this must be an object`},
+		{top, "    applications", "   settings: {}\n  applications",
+			`muster.yaml:11: hosts.applications: this must be an object`},
 		{top, "    settings: {port: 80}", "    settings: {port: 80}\n   drift: enforce", "muster.yaml:8: this is not YAML"},
 		{top, "  greeting", "\tgreeting", "muster.yaml:4: this is not YAML"},
-		{top, "    settings: {port", "    setings: {port", `muster.yaml:7: environments.Dev.setings: unknown key: did you mean "settings"?`},
+		{top, "    settings: {port", "    setings: {port",
+			`muster.yaml:7: environments.Dev.setings: unknown key: did you mean "settings"?`},
 		{top, "[web]", "[wbe]", `muster.yaml:10: the site has no application "wbe": did you mean "web"?`},
 		{top, "[web]", "5", "muster.yaml:10: hosts.Dev/h00.applications: this must be"},
 		{top, "Dev/h00", "Dve/h00", `muster.yaml:9: hosts: the site has no environment "Dve"`},
-		{top, "  greeting: hello", "  greeting: hello\n  greeting: hi", `muster.yaml:5: the key "greeting" is already in line 4`},
+		{top, "  greeting: hello", "  greeting: hello\n  greeting: hi",
+			`muster.yaml:5: the key "greeting" is already in line 4`},
 		{top, "greeting: hello", "greeting:", `muster.yaml:4: setting "greeting" has no value`},
 		{top, "hello", "!evn X", `muster.yaml:4: settings.greeting: unknown tag !evn: did you mean "!env"?`},
 		{top, "hello", "!env UNSET", "muster.yaml:4: !env: the variable UNSET is not set"},
 		{top, "hello", "!file missing", "muster.yaml:4: !file: open"},
 		{top, "hello", "!sealed AQ", "this is no sealed value"},
 		{top, "hello", "!hosts (role:web", "muster.yaml:4: this is no selector"},
-		{top, "settings:", "library: [node-exportr]\nsettings:", `muster.yaml:3: the library has no application "node-exportr": did you mean "node-exporter"?`},
-		{top, "    settings: {port", "    drift: enforse\n    settings: {port", `muster.yaml:7: environments.Dev.drift: "enforse" is not allowed: did you mean "enforce"?`},
-		{app, `"644"`, "644", "web.yaml:8: applications.web.files[0].mode: this must be a string, not a whole number: put it in quotes"},
-		{app, "[{name: nginx, enabled: true}]", "5", "web.yaml:11: applications.web.services: this must be a list, not a whole number"},
+		{top, "settings:", "library: [node-exportr]\nsettings:",
+			`muster.yaml:3: the library has no application "node-exportr": did you mean "node-exporter"?`},
+		{top, "    settings: {port", "    drift: enforse\n    settings: {port",
+			`muster.yaml:7: environments.Dev.drift: "enforse" is not allowed: did you mean "enforce"?`},
+		{app, `"644"`, "644",
+			"web.yaml:8: applications.web.files[0].mode: this must be a string, not a whole number: put it in quotes"},
+		{app, "[{name: nginx, enabled: true}]", "5",
+			"web.yaml:11: applications.web.services: this must be a list, not a whole number"},
 		{app, "/etc/motd", "etc/motd", "web.yaml:7: application web: "},
 		{app, "${port}", "${port", "web.yaml:9: application web: files[0].content"},
 	} {
@@ -187,7 +202,8 @@ func TestTypicalMistakesInASiteNameFileAndLine(t *testing.T) {
 		e.refuses("", exitUsage, c[3])
 	}
 	e.writeSite("enviroments.yaml", "")
-	e.expect("validate "+e.folder, exitUsage, `enviroments.yaml:1: a site has no such file or folder: did you mean "environments.yaml"?`)
+	e.expect("validate "+e.folder, exitUsage,
+		`enviroments.yaml:1: a site has no such file or folder: did you mean "environments.yaml"?`)
 }
 
 func TestSiteThatTheServerRefusesChangesNothing(t *testing.T) {
@@ -202,10 +218,13 @@ func TestPruneDeletesOnlyWhatTheSiteCreated(t *testing.T) {
 	t.Parallel()
 	e, _ := shop(t, 1)
 	e.env["WORD"] = "planted"
-	e.writeSite("applications/old.yaml", "", "jobs.yaml", "", "muster.yaml", strings.Replace(shopFile, "environments:\n", "  word: !env WORD\n  key: !file ../key\nenvironments:\n  Old:\n  Used:\n", 1)+
-		"    settings: {own: 1}\n  Old/spare:\n")
+	e.writeSite("applications/old.yaml", "", "jobs.yaml", "", "muster.yaml",
+		strings.Replace(shopFile, "environments:\n",
+			"  word: !env WORD\n  key: !file ../key\nenvironments:\n  Old:\n  Used:\n", 1)+
+			"    settings: {own: 1}\n  Old/spare:\n")
 	e.file("key", "planted\n")
-	if got := e.ok("diff "+e.folder) + e.ok("diff -o markdown "+e.folder) + e.ok("apply -o json -f "+e.folder) + e.ok("setting list") + e.ok("log audit -o json"); strings.Contains(got, "planted") {
+	if got := e.ok("diff "+e.folder) + e.ok("diff -o markdown "+e.folder) + e.ok("apply -o json -f "+e.folder) +
+		e.ok("setting list") + e.ok("log audit -o json"); strings.Contains(got, "planted") {
 		t.Errorf("a secret is shown: %s", got)
 	}
 	e.unchanged()
@@ -218,8 +237,11 @@ func TestPruneDeletesOnlyWhatTheSiteCreated(t *testing.T) {
 		t.Errorf("without --prune: %s", got)
 	}
 	e.expect("apply --prune --dry-run -f "+e.folder, exitDone, "This deletes secrets: settings/")
-	e.expect("apply --prune --yes -f "+e.folder, exitDone, "environment Used is no longer in the site, but is not pruned: the site did not create host Used/manual")
-	got := strings.Fields(e.ok("application list -o name") + e.ok("environment list -o name") + e.ok("setting list -o name") + e.ok("setting list --host Dev/h00 -o name") + e.ok("host application list Dev/h00 -o name"))
+	e.expect("apply --prune --yes -f "+e.folder, exitDone,
+		"environment Used is no longer in the site, but is not pruned: the site did not create host Used/manual")
+	got := strings.Fields(e.ok("application list -o name") + e.ok("environment list -o name") +
+		e.ok("setting list -o name") + e.ok("setting list --host Dev/h00 -o name") +
+		e.ok("host application list Dev/h00 -o name"))
 	if want := "[manual web Dev Used greeting manual web]"; fmt.Sprint(got) != want {
 		t.Errorf("left are %v, want %s", got, want)
 	}
@@ -231,13 +253,15 @@ func TestExportedSiteHasEveryTypeAndDoesNotDiffer(t *testing.T) {
 	sh := newShell(t).fill()
 	sh.ok("application create -f " + sh.file("two.yaml", "name: two\n"+webFile))
 	sh.ok("setting create linked -f " + sh.file("link.yaml", "link: organizations/acme/settings/domain") + " -E Dev")
-	sh.ok("setting create odd -f " + sh.file("odd.json", `{"value": [" a\n\tb\n", "0644", "true", "", null, "x \n\n", {"<<": 1.50}]}`))
+	sh.ok("setting create odd -f " +
+		sh.file("odd.json", `{"value": [" a\n\tb\n", "0644", "true", "", null, "x \n\n", {"<<": 1.50}]}`))
 	e := exported{sh, filepath.Join(sh.dir, "site")}
 	e.expect("export --site "+e.folder, exitDone, "secret left out: environments/Dev settings/word")
 	e.unchanged()
 	e.ok("apply -O copy -f " + e.folder)
 	e.expect("diff -O copy --detailed-exitcode "+e.folder, exitDone, "")
-	if got := e.ok("setting list -O copy --host Dev/web2 --platform cloud -o name") + e.ok("file download motd - --application web -O copy"); got != "size\nhello ${greeting!}\n" {
+	if got := e.ok("setting list -O copy --host Dev/web2 --platform cloud -o name") +
+		e.ok("file download motd - --application web -O copy"); got != "size\nhello ${greeting!}\n" {
 		t.Error(got)
 	}
 	e.expect("export --force "+e.folder, exitUsage, "never rewrites")
@@ -247,14 +271,17 @@ func TestRolesOfASiteGiveEachHostOneChange(t *testing.T) {
 	t.Parallel()
 	for _, hosts := range []int{2, 66} { // the roles of the second reach their hosts later
 		e, site := shop(t, hosts)
-		e.writeSite("applications/extra.yaml", "format: 2\nfiles: [{name: x, path: /x, content: 'extra ${greeting} ${size}'}]\n",
-			"roles.yaml", "a: {hosts: '*', applications: [extra]}\nb: {hosts: '*', applications: [web], settings: {size: 1, greeting: role}}\n")
+		e.writeSite("applications/extra.yaml",
+			"format: 2\nfiles: [{name: x, path: /x, content: 'extra ${greeting} ${size}'}]\n",
+			"roles.yaml", "a: {hosts: '*', applications: [extra]}\nb: {hosts: '*', applications: [web], settings: {size: "+
+				"1, greeting: role}}\n")
 		e.edit("applications/web.yaml", "v1", "v2")
 		e.ok("apply -f " + e.folder)
 		site.Settle()
 		site.ExpectWaves(hosts)
 		site.ExpectSync("h01", model.InSync)
-		if got := e.ok("change show 1 --host Dev/h01 -o json"); !strings.Contains(got, "/x") || !strings.Contains(got, "/etc/motd") || strings.Contains(got, "ERROR") {
+		if got := e.ok("change show 1 --host Dev/h01 -o json"); !strings.Contains(got, "/x") ||
+			!strings.Contains(got, "/etc/motd") || strings.Contains(got, "ERROR") {
 			t.Errorf("%d hosts: %s", hosts, got)
 		}
 		if hosts > 2 {

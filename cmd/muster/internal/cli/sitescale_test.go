@@ -11,24 +11,29 @@ import (
 	"github.com/muster-hq/muster/library"
 )
 
-// largeSite returns the files of a site with the whole library, 20 roles, 10 applications and 50 hosts that have settings.
+// largeSite returns the files of a site with the whole library, 20 roles, 10 applications and 50 hosts that have
+// settings.
 func largeSite(version int) []string {
 	var files []string
 	var roles, hosts strings.Builder
 	for i := range 20 {
-		fmt.Fprintf(&roles, "r%d: {hosts: 'name:h%02d', applications: [own%d], settings: {a%[1]d: %[4]d, b%[1]d: [x, y], c%[1]d: text}}\n", i, i, i%10, version)
+		fmt.Fprintf(&roles,
+			"r%d: {hosts: 'name:h%02d', applications: [own%d], settings: {a%[1]d: %[4]d, b%[1]d: [x, y], c%[1]d: text}}\n",
+			i, i, i%10, version)
 	}
 	for i := range 10 {
 		app := "format: 2\nfiles:\n"
 		for j := range 10 {
-			app += fmt.Sprintf("  - {name: f%d, path: /etc/own%d/%[1]d, mode: '644', content: '%[1]d %[2]d %d %s'}\n", j, i, version, strings.Repeat("text ", 200))
+			app += fmt.Sprintf("  - {name: f%d, path: /etc/own%d/%[1]d, mode: '644', content: '%[1]d %[2]d %d %s'}\n",
+				j, i, version, strings.Repeat("text ", 200))
 		}
 		files = append(files, fmt.Sprintf("applications/own%d.yaml", i), app)
 	}
 	for i := range 50 {
 		fmt.Fprintf(&hosts, "Dev/new%d: {settings: {port: %d}}\n", i, version)
 	}
-	return append(files, "roles.yaml", roles.String(), "hosts.yaml", hosts.String(), "library.yaml", "["+strings.Join(library.Names(), ", ")+"]", "muster.yaml", strings.Split(shopFile, "hosts:")[0])
+	return append(files, "roles.yaml", roles.String(), "hosts.yaml", hosts.String(), "library.yaml",
+		"["+strings.Join(library.Names(), ", ")+"]", "muster.yaml", strings.Split(shopFile, "hosts:")[0])
 }
 
 func TestLargeSiteAppliesAndIsPrunedAtOnce(t *testing.T) {
@@ -60,7 +65,8 @@ func TestStepThatFailsOnAHostBeyondThePlanRefusesTheSite(t *testing.T) {
 	for i := range 103 {
 		world.Enroll(fmt.Sprint("agent", i), fmt.Sprintf("h%03d", i))
 	}
-	e.writeSite("muster.yaml", strings.Split(shopFile, "hosts:")[0], "roles.yaml", "all: {hosts: '*', applications: [web]}")
+	e.writeSite("muster.yaml", strings.Split(shopFile, "hosts:")[0],
+		"roles.yaml", "all: {hosts: '*', applications: [web]}")
 	e.edit("applications/web.yaml", "v1", "<#if _host.name == 'h102'>${missing}</#if>")
 	e.refuses("", exitFailed, "would fail on Dev/h102")
 	if len(state.Keys[model.RoleRow](e.db.Local(), model.ObjectsOf(world.Org))) > 0 {

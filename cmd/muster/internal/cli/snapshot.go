@@ -28,7 +28,9 @@ func snapshotCommand() command {
 	keys := func(help string) func(f *pflag.FlagSet) {
 		return func(f *pflag.FlagSet) { keyFileFlags(f, help) }
 	}
-	return command{use: "snapshot", short: "Snapshots of the whole cluster: save, restore and check them, or fetch them from S3",
+	return command{
+		use:   "snapshot",
+		short: "Snapshots of the whole cluster: save, restore and check them, or fetch them from S3",
 		long: `Save, restore and check snapshots of the whole cluster.
 
 A snapshot is a consistent copy of all data: organizations, hosts, settings, users, changes. Settings and other secrets in it
@@ -37,16 +39,24 @@ Names and hashes of passwords are not encrypted, so protect a snapshot like a pa
 or the first in --server that responds, and need an administrator of the site. FILE may also be a directory in DATA/snapshots
 or DATA/cluster/raft/snapshots. inspect and verify need no server. Neither do list and fetch, which read the backups in S3. A backup is encrypted
 as a whole, so restore, inspect and verify need --key-file for it.`,
-		example: "  muster cluster snapshot save muster.snapshot\n  muster cluster snapshot verify muster.snapshot\n  muster cluster snapshot restore muster.snapshot",
+		example: "  muster cluster snapshot save muster.snapshot\n  muster cluster snapshot verify muster.snapshot\n" +
+			"  muster cluster snapshot restore muster.snapshot",
 		sub: []command{
-			{use: "save FILE", short: "Write a snapshot of the running cluster to a file", run: saveSnapshot,
+			{
+				use:   "save FILE",
+				short: "Write a snapshot of the running cluster to a file",
+				run:   saveSnapshot,
 				long: `Write a snapshot of the running cluster to a file. It contains all writes that were acknowledged before.
 The file is created with mode 0600 once it is complete and checked, and replaces an existing one. FILE may also be a link, a pipe or a device, or - for the standard output.
 For the last three the snapshot is first written to $TMPDIR, which needs room for it.
 
-It contains secrets: protect it like a password.`},
+It contains secrets: protect it like a password.`,
+			},
 			listBackupsCommand(), fetchBackupCommand(),
-			{use: "restore FILE", short: "Replace the state of the running cluster by that of a snapshot", run: restoreSnapshot,
+			{
+				use:   "restore FILE",
+				short: "Replace the state of the running cluster by that of a snapshot",
+				run:   restoreSnapshot,
 				flags: func(f *pflag.FlagSet) {
 					f.Bool("yes", false, "do not ask")
 					keyFileFlags(f, ", of the cluster that the snapshot is of")
@@ -58,14 +68,28 @@ cluster in which it was saved: for another cluster, give the key with --key-file
 
 A new epoch begins, so older cursors and ETags are invalid. Rollouts that were open in the snapshot are paused and listed,
 since they may have been canceled or reverted after it: resume, cancel or revert each. Users and passwords are those of the
-snapshot. The file is checked before anything changes, here and by the node.`},
-			{use: "inspect FILE", short: "Show the content of a snapshot", access: offline, flags: keys(", for a backup from S3"), run: func(s *session) error { return inspectSnapshot(s, true) },
+snapshot. The file is checked before anything changes, here and by the node.`,
+			},
+			{
+				use:    "inspect FILE",
+				short:  "Show the content of a snapshot",
+				access: offline,
+				flags:  keys(", for a backup from S3"),
+				run:    func(s *session) error { return inspectSnapshot(s, true) },
 				long: `Show the content of a snapshot: rows in each table, index, term, epoch, schema, time and size. For a damaged snapshot, show
-what could be read, and where the damage is. The exit status is then 1.`},
-			{use: "verify FILE", short: "Read a whole snapshot and check its checksums", access: offline, flags: keys(" that is to open it"), run: func(s *session) error { return inspectSnapshot(s, false) },
+what could be read, and where the damage is. The exit status is then 1.`,
+			},
+			{
+				use:    "verify FILE",
+				short:  "Read a whole snapshot and check its checksums",
+				access: offline,
+				flags:  keys(" that is to open it"),
+				run:    func(s *session) error { return inspectSnapshot(s, false) },
 				long: `Read a whole snapshot and check its checksums. The exit status is 0 if it is complete, and 1 if it is damaged; then it shows
-where. It lists the cluster keys that encrypt the snapshot. With --key-file it checks whether that file can decrypt it.`},
-		}}
+where. It lists the cluster keys that encrypt the snapshot. With --key-file it checks whether that file can decrypt it.`,
+			},
+		},
+	}
 }
 
 func saveSnapshot(s *session) error {
@@ -107,7 +131,8 @@ func restoreSnapshot(s *session) error {
 		members = append(members, m.Name)
 	}
 	name := st.Cluster[:min(8, len(st.Cluster))]
-	if err := s.confirm(name, fmt.Sprintf("This replaces everything in the cluster %s (%s) by its state of %s.", name, strings.Join(members, ", "), sum.Time.Format(time.RFC3339))); err != nil {
+	if err := s.confirm(name, fmt.Sprintf("This replaces everything in the cluster %s (%s) by its state of %s.",
+		name, strings.Join(members, ", "), sum.Time.Format(time.RFC3339))); err != nil {
 		return err
 	}
 	op := client.Op{Name: "cluster.snapshot.restore", Query: url.Values{"cluster": {st.Cluster}}}
@@ -123,14 +148,16 @@ func restoreSnapshot(s *session) error {
 	defer f.Close() //nolint:errcheck // read only
 	m := s.meter(io.Discard, "sent")
 	var response bytes.Buffer
-	err = s.cl.Stream(s.ctx, op, io.MultiReader(bytes.NewReader(keys), io.TeeReader(f, m)), int64(sum.Bytes)+int64(len(keys)), &response)
+	err = s.cl.Stream(s.ctx, op, io.MultiReader(bytes.NewReader(keys), io.TeeReader(f, m)),
+		int64(sum.Bytes)+int64(len(keys)), &response)
 	m.end()
 	if err != nil {
 		return err
 	}
 	s.note("the snapshot was restored; users and passwords are now those of the snapshot")
 	if ring != nil && !ring.Has(st.Key.ID) {
-		s.note("%s does not open the snapshots that this cluster saves: run muster cluster key export on one of its nodes", s.text("key-file"))
+		s.note("%s does not open the snapshots that this cluster saves: run muster cluster key export on one of its nodes",
+			s.text("key-file"))
 	}
 	return errors.Join(s.printSummary(sum, false), s.notePausedRollouts(response.Bytes()))
 }
@@ -171,7 +198,8 @@ func openSnapshot(path string, keys *seal.Keyring) (io.ReadCloser, error) {
 	if info, err := os.Stat(path); err == nil && info.IsDir() {
 		r, err := cluster.OpenSnapshotDir(path)
 		if errors.Is(err, fs.ErrNotExist) {
-			return nil, usagef("%s is no snapshot: give a file that muster cluster snapshot save wrote, or one of the entries of DATA/snapshots or DATA/cluster/raft/snapshots", path)
+			return nil, usagef("%s is no snapshot: give a file that muster cluster snapshot save wrote, "+
+				"or one of the entries of DATA/snapshots or DATA/cluster/raft/snapshots", path)
 		}
 		return r, err
 	}
@@ -216,8 +244,18 @@ func readSnapshot(path string, keys *seal.Keyring) (*summary, []*state.DataKeys,
 		return err
 	})
 	sum := &summary{
-		File: path, Index: c.Index, Term: c.Term, Epoch: c.Epoch, Schema: c.Schema, SchemaVersion: c.SchemaVersion, Time: c.Time,
-		Bytes: c.Bytes, SHA256: c.SHA256, Rows: c.Rows, Tables: c.Tables, Keys: cluster.SnapshotKeys(sealed),
+		File:          path,
+		Index:         c.Index,
+		Term:          c.Term,
+		Epoch:         c.Epoch,
+		Schema:        c.Schema,
+		SchemaVersion: c.SchemaVersion,
+		Time:          c.Time,
+		Bytes:         c.Bytes,
+		SHA256:        c.SHA256,
+		Rows:          c.Rows,
+		Tables:        c.Tables,
+		Keys:          cluster.SnapshotKeys(sealed),
 	}
 	if err != nil {
 		sum.Damage = err.Error()
@@ -258,7 +296,8 @@ func (s *session) printSummary(sum *summary, tables bool) error {
 func (s *session) printTables(tables map[string]state.TableSize) error {
 	var items []json.RawMessage
 	for _, name := range slices.Sorted(maps.Keys(tables)) {
-		items = append(items, json.RawMessage(fmt.Sprintf(`{"table":%q,"rows":%d,"bytes":%d}`, name, tables[name].Rows, tables[name].Bytes)))
+		items = append(items,
+			json.RawMessage(fmt.Sprintf(`{"table":%q,"rows":%d,"bytes":%d}`, name, tables[name].Rows, tables[name].Bytes)))
 	}
 	return s.printList(items, columns("TABLE", "table", "ROWS", "rows", "BYTES", "bytes"))
 }

@@ -19,7 +19,12 @@ import (
 )
 
 func sshCommand() command {
-	return command{use: "ssh [DESTINATION] [flags] [-- ARGUMENT...]", short: "Open a shell on a host, without an open port", run: runSSH, raw: true, in: []string{"org", "env"},
+	return command{
+		use:   "ssh [DESTINATION] [flags] [-- ARGUMENT...]",
+		short: "Open a shell on a host, without an open port",
+		run:   runSSH,
+		raw:   true,
+		in:    []string{"org", "env"},
 		long: `Run OpenSSH's ssh with a connection through the host's agent. The machine needs no sshd and no open port. DESTINATION is
 ACCOUNT@HOST or ACCOUNT@ENVIRONMENT/HOST. Words after -- go to ssh: its options, then a command. The exit status is that of ssh.
 
@@ -36,7 +41,8 @@ ENVIRONMENT+HOST.muster or ORGANIZATION+ENVIRONMENT+HOST.muster. It needs OpenSS
 			f.Bool("config", false, "print the lines for ~/.ssh/config, with the flags given here")
 			f.Bool("stdio", false, "for ProxyCommand: connect standard input and output to the SSH server of DESTINATION")
 			f.Bool("known-hosts", false, "for KnownHostsCommand: print the host key of DESTINATION")
-		}}
+		},
+	}
 }
 
 func runSSH(s *session) error {
@@ -48,7 +54,8 @@ func runSSH(s *session) error {
 	knownHosts := s.on("known-hosts")
 	switch {
 	case config && (stdio || knownHosts || len(s.args) > 0), stdio && knownHosts, (stdio || knownHosts) && len(s.args) > 1:
-		return usagef("give --config alone, or one of --stdio and --known-hosts with a DESTINATION only: see muster ssh --help")
+		return usagef(
+			"give --config alone, or one of --stdio and --known-hosts with a DESTINATION only: see muster ssh --help")
 	case config:
 		return s.printSSHConfig()
 	case len(s.args) == 0:
@@ -199,7 +206,12 @@ func (s *session) execSSH(account string, params map[string]string, arguments []
 }
 
 func hostLogsCommand() command {
-	return command{use: "logs HOST", short: "Print the journal of a host's machine", route: "host.ssh.key.show", raw: true, send: printJournal,
+	return command{
+		use:     "logs HOST",
+		short:   "Print the journal of a host's machine",
+		route:   "host.ssh.key.show",
+		raw:     true,
+		send:    printJournal,
 		long:    "A short form of muster ssh root@HOST -- journalctl. It needs the same right, and is a session like others.",
 		example: "  muster host logs web1\n  muster host logs web1 -u nginx -f",
 		flags: func(f *pflag.FlagSet) {
@@ -207,7 +219,8 @@ func hostLogsCommand() command {
 			f.BoolP("follow", "f", false, "keep printing new lines")
 			f.UintP("lines", "n", 100, "how many of the last lines")
 			f.String("as", "root", "account that reads the journal")
-		}}
+		},
+	}
 }
 
 func printJournal(s *session, op client.Op) error {

@@ -15,7 +15,8 @@ func TestNamesForOpenSSHAreSafeAndReversible(t *testing.T) {
 	params := map[string]string{"org": "-oa+b", "env": "Pré prod", "host": "w@'$(id)%41"}
 	name := sshName(params)
 	account, got, err := (&session{cmd: &cobra.Command{}}).destination("ann@example.org@" + name)
-	if name != "%2Doa%2Bb+Pr%C3%A9%20prod+w%40%27%24%28id%29%2541.muster" || account != "ann@example.org" || !maps.Equal(got, params) {
+	if name != "%2Doa%2Bb+Pr%C3%A9%20prod+w%40%27%24%28id%29%2541.muster" ||
+		account != "ann@example.org" || !maps.Equal(got, params) {
 		t.Errorf("%s is %s at %v: %v", name, account, got, err)
 	}
 }
@@ -23,8 +24,13 @@ func TestNamesForOpenSSHAreSafeAndReversible(t *testing.T) {
 func TestHelpFlagOfAProgramIsNoSuccess(t *testing.T) {
 	t.Parallel()
 	for line, want := range map[string]int{
-		"run web1 df -h": exitUsage, "run -q env:prod free -h": exitUsage, "ssh root@web1 shutdown -h now": exitUsage,
-		"run -h": exitDone, "run web1 --help": exitDone, "ssh root@web1 -h": exitDone, "host install web1 shop -h": exitDone,
+		"run web1 df -h":                exitUsage,
+		"run -q env:prod free -h":       exitUsage,
+		"ssh root@web1 shutdown -h now": exitUsage,
+		"run -h":                        exitDone,
+		"run web1 --help":               exitDone,
+		"ssh root@web1 -h":              exitDone,
+		"host install web1 shop -h":     exitDone,
 	} {
 		root := Root("dev", func(string) string { return "" })
 		root.SetArgs(strings.Fields(line))
@@ -45,7 +51,10 @@ func TestPlayerPassesOnlyWhatDraws(t *testing.T) {
 `
 	var out strings.Builder
 	var waited time.Duration
-	err := playCast(strings.NewReader(cast), &out, func(d time.Duration) error { waited += d; return nil })
+	err := playCast(strings.NewReader(cast), &out, func(d time.Duration) error {
+		waited += d
+		return nil
+	})
 	if err != nil || out.String() != "\x1b[1;31mred6nZ\r\n" || waited != 3500*time.Millisecond {
 		t.Errorf("%q after %s: %v", out.String(), waited, err)
 	}

@@ -20,17 +20,21 @@ func newStatusLine(w io.Writer) statusLine {
 	if !isTerminal(w) {
 		return statusLine{w: w}
 	}
-	return statusLine{w: w, width: func() int {
-		if n, _, err := term.GetSize(int(w.(*os.File).Fd())); err == nil && n > 0 {
-			return n
-		}
-		return 80
-	}}
+	return statusLine{
+		w: w,
+		width: func() int {
+			if n, _, err := term.GetSize(int(w.(*os.File).Fd())); err == nil && n > 0 {
+				return n
+			}
+			return 80
+		},
+	}
 }
 
 func (l statusLine) set(text string) {
 	if l.width != nil { // some terminals start a new line after the last column
-		_, _ = fmt.Fprint(l.w, "\r\x1b[K"+runewidth.Truncate(oneLine(text), l.width()-1, "")) // errors are ignored for progress
+		// errors are ignored for progress
+		_, _ = fmt.Fprint(l.w, "\r\x1b[K"+runewidth.Truncate(oneLine(text), l.width()-1, ""))
 	}
 }
 

@@ -19,7 +19,8 @@ func (sh *shell) typing(in, line string) string {
 	root.SetOut(&out)
 	root.SetErr(&errs)
 	root.SetArgs(strings.Fields(line))
-	if err := root.ExecuteContext(sh.t.Context()); err != nil || strings.Contains(out.String()+errs.String(), strings.TrimSpace(in)) {
+	if err := root.ExecuteContext(sh.t.Context()); err != nil ||
+		strings.Contains(out.String()+errs.String(), strings.TrimSpace(in)) {
 		sh.t.Fatalf("muster %s: %v\n%s%s", line, err, &out, &errs)
 	}
 	return strings.TrimSpace(out.String())
@@ -35,7 +36,10 @@ func TestSealedSecretIsNowhereInClearAndOpensOnlyInItsPlace(t *testing.T) {
 	site.Settle()
 	site.ExpectFiles("h00", "hunter2 v1 80")
 	e.unchanged()
-	for _, line := range []string{"log audit -o json", "log events -o json", "change list --all --host Dev/h00 -o json", "setting tree", "host show Dev/h00 -o json"} {
+	for _, line := range []string{
+		"log audit -o json", "log events -o json", "change list --all --host Dev/h00 -o json",
+		"setting tree", "host show Dev/h00 -o json",
+	} {
 		seen += e.ok(line)
 	}
 	if strings.Contains(seen, "hunter2") {
@@ -80,7 +84,10 @@ func TestSealedSecretAndListOfHostsAreCopiedToAnotherOrganization(t *testing.T) 
 func TestSealedSecretOpensAtEveryLevel(t *testing.T) {
 	t.Parallel()
 	sh := newShell(t).fill().fillLists()
-	for _, level := range []string{"", "-E Dev", "--role s", "--platform cloud", "--host Dev/web2 --application web", "--host Dev/web2 --distribution os"} {
+	for _, level := range []string{
+		"", "-E Dev", "--role s", "--platform cloud", "--host Dev/web2 --application web",
+		"--host Dev/web2 --distribution os",
+	} {
 		text := sh.typing("hunter2", "setting seal größe+1 -o jsonpath=$.sealed "+level)
 		sh.ok("setting create größe+1 " + level + " -f " + sh.file("sealed.yaml", "sealed: "+text))
 		if got := sh.ok("setting show größe+1 --show-secrets -o jsonpath=$.value " + level); got != "hunter2\n" {
@@ -98,7 +105,8 @@ func TestSetMakesSecretsThatOnlyShowSecretsPrints(t *testing.T) {
 		t.Error(got)
 	}
 	before := sh.ok("log audit -o json")
-	if got := sh.ok("setting list --show-secrets -o jsonpath=$[*].value"); len(got) != 49 || !strings.HasSuffix(got, "\n1234567\n") {
+	if got := sh.ok("setting list --show-secrets -o jsonpath=$[*].value"); len(got) != 49 ||
+		!strings.HasSuffix(got, "\n1234567\n") {
 		t.Errorf("%q", got)
 	}
 	if after := sh.ok("log audit -o json"); after == before || strings.Contains(after, "1234567") {

@@ -18,8 +18,8 @@ const (
 	mostLines   = 4   // of the last cell of a row in a list
 )
 
-// printTable prints aligned rows with the same number of cells, without trailing spaces. Except for -o wide, it fits tableWidth:
-// long cells are truncated, and those of the last column are wrapped to a number of lines; 0 means any.
+// printTable prints aligned rows with the same number of cells, without trailing spaces. Except for -o wide, it fits
+// tableWidth: long cells are truncated, and those of the last column are wrapped to a number of lines; 0 means any.
 func (p printer) printTable(rows [][]string, lines int) error {
 	if p.form == formCSV {
 		return p.writeCSV(rows)
@@ -51,8 +51,8 @@ func (p printer) printTable(rows [][]string, lines int) error {
 	return err
 }
 
-// shrink makes the widest columns narrower until the sum is at most most. Short columns come after the long ones, and the first column,
-// which has the names, is the last.
+// shrink makes the widest columns narrower until the sum is at most most. Short columns come after the long ones, and
+// the first column, which has the names, is the last.
 func shrink(widths []int, most int) {
 	sum := 0
 	for _, w := range widths {
@@ -82,8 +82,8 @@ func shrink(widths []int, most int) {
 	}
 }
 
-// wrap splits a string into lines of at most width columns, at spaces and after slashes where possible. If there are more than most lines, the last
-// ends with "…"; 0 means any number.
+// wrap splits a string into lines of at most width columns, at spaces and after slashes where possible. If there are
+// more than most lines, the last ends with "…"; 0 means any number.
 func wrap(text string, width, most int) (lines []string) {
 	for runewidth.StringWidth(text) > width {
 		if len(lines) == most-1 {
@@ -105,7 +105,8 @@ func wrap(text string, width, most int) (lines []string) {
 // readableLayout is the format of times for people.
 const readableLayout = time.DateTime + " UTC"
 
-// readableTime returns a timestamp of the API without fractions of a second, and with its zone. Other strings are returned unchanged.
+// readableTime returns a timestamp of the API without fractions of a second, and with its zone. Other strings are
+// returned unchanged.
 func readableTime(text string) string {
 	for _, layout := range []string{spec.TimeFormat, time.RFC3339} {
 		if at, err := time.Parse(layout, text); err == nil {

@@ -22,10 +22,18 @@ func delimiterFlags(f *pflag.FlagSet) {
 }
 
 func templateCommand() command {
-	return command{use: "template", short: "Templates: try one, without a server or for a host",
-		example: "  muster template render --template nginx.conf --data settings.json\n  muster template preview web1 --template nginx.conf",
+	return command{
+		use:   "template",
+		short: "Templates: try one, without a server or for a host",
+		example: "  muster template render --template nginx.conf --data settings.json\n" +
+			"  muster template preview web1 --template nginx.conf",
 		sub: []command{
-			{use: "render --template FILE --data FILE [--start S --end E]", short: "Render a template with the settings of a JSON file", access: offline, run: renderTemplate, raw: true,
+			{
+				use:    "render --template FILE --data FILE [--start S --end E]",
+				short:  "Render a template with the settings of a JSON file",
+				access: offline,
+				run:    renderTemplate,
+				raw:    true,
 				long: "Render a FreeMarker template with the settings of a JSON file, an object of name: value.\n" +
 					"The text is written to standard output unchanged. If the template or the data is invalid, nothing is\n" +
 					"written there; the error goes to standard error as \"line N, column N: ...\", and the status is 1.\n" +
@@ -33,24 +41,38 @@ func templateCommand() command {
 				flags: func(f *pflag.FlagSet) {
 					delimiterFlags(f)
 					f.String("data", "", "the JSON object of settings, or - for standard input")
-				}},
-			{use: "preview HOST --template FILE [--application NAME] [--start S --end E]", short: "Render a template with the settings of a host", route: "host.preview", raw: true, request: preview,
+				},
+			},
+			{
+				use:     "preview HOST --template FILE [--application NAME] [--start S --end E]",
+				short:   "Render a template with the settings of a host",
+				route:   "host.preview",
+				raw:     true,
+				request: preview,
 				long: "Render a template on the server, with the settings for a host, or for an application on it.\n" +
 					"Nothing is stored. Secrets that you may not see are replaced by ********.",
 				example: "  muster template preview web1 --template nginx.conf --application nginx",
 				flags: func(f *pflag.FlagSet) {
 					delimiterFlags(f)
 					f.String("application", "", "application on the host whose settings are used")
-				}},
-			{use: "expand HOST (--application NAME | -f FILE)", short: "Show an application as a host would get it", route: "host.preview", request: expandRequest, send: printExpansion,
+				},
+			},
+			{
+				use:     "expand HOST (--application NAME | -f FILE)",
+				short:   "Show an application as a host would get it",
+				route:   "host.preview",
+				request: expandRequest,
+				send:    printExpansion,
 				long: "Expand an application for a host, installed or not, and render its contents and attributes.\n" +
 					"Nothing is stored. Secrets are replaced by ********.",
 				example: "  muster template expand web1 --application nginx\n  muster template expand web1 -f nginx.yaml",
 				flags: func(f *pflag.FlagSet) {
 					f.String("application", "", "name of a stored application")
 					f.StringP("file", "f", "", "application in JSON or YAML; - reads standard input")
-				}},
-		}}
+				},
+			},
+		},
+	}
 }
 
 func renderTemplate(s *session) error {
@@ -95,7 +117,8 @@ func (s *session) render(file, data string, opts freemarker.Options) (string, er
 	return t.Render(s.ctx, values)
 }
 
-// readLimited reads a file, or standard input for "-". It reads one byte more than the limit, so that the renderer can report the limit.
+// readLimited reads a file, or standard input for "-". It reads one byte more than the limit, so that the renderer can
+// report the limit.
 func (s *session) readLimited(path string, limit int64) ([]byte, error) {
 	in := s.cmd.InOrStdin()
 	if path != "-" {

@@ -21,7 +21,13 @@ func (s *session) addDriverAndSettings(doc map[string]any) error {
 	flags := s.cmd.Flags()
 	if flags.Changed("driver") {
 		class := s.text("driver")
-		if name, ok := map[string]string{"libvirt": "LibvirtDriver", "agent": "SynapseAgentDriver", "ec2": "AmazonEc2Driver", "pxe": "PxeDriver", "free": "FreeDriver"}[strings.TrimSuffix(strings.ToLower(class), "driver")]; ok {
+		if name, ok := map[string]string{
+			"libvirt": "LibvirtDriver",
+			"agent":   "SynapseAgentDriver",
+			"ec2":     "AmazonEc2Driver",
+			"pxe":     "PxeDriver",
+			"free":    "FreeDriver",
+		}[strings.TrimSuffix(strings.ToLower(class), "driver")]; ok {
 			class = "com.guardis.cortex.server.driver." + name
 		} else if !strings.Contains(class, ".") {
 			return usagef("--driver %q: give libvirt, agent, ec2, pxe, free, program.NAME, or the full name of a class", class)
@@ -47,8 +53,8 @@ func (s *session) addDriverAndSettings(doc map[string]any) error {
 	return err
 }
 
-// misspelledSettings returns a warning for each setting of a platform or distribution that looks like one of its parameters, whose
-// default would then count.
+// misspelledSettings returns a warning for each setting of a platform or distribution that looks like one of its
+// parameters, whose default would then count.
 func misspelledSettings(answer []byte) (warnings []string) {
 	var doc struct{ Settings, Parameters []struct{ Key string } }
 	_ = json.Unmarshal(answer, &doc) // then there are no warnings

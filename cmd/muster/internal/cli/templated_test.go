@@ -16,7 +16,9 @@ func TestTypesFromTheCommandLine(t *testing.T) {
 	for _, c := range []struct{ line, want string }{
 		{"distribution flavor list -o name", "centos\ncloud-init\ndebian\nfedora\nopensuse\nubuntu\nwindows\n"},
 		{"distribution flavor show debian -o json", `"key": "kickstartName"`},
-		{"platform create -f " + sh.file("cloud.yaml", "name: cloud\ndriver: {className: x.CloudDriver}\nsettings: [{key: zone, value: eu}]\nfiles: [{name: boot}]\n") + " --test -o name", "cloud\n"},
+		{"platform create -f " + sh.file("cloud.yaml",
+			"name: cloud\ndriver: {className: x.CloudDriver}\nsettings: [{key: zone, value: eu}]\nfiles: [{name: boot}]\n") +
+			" --test -o name", "cloud\n"},
 		{"platform list -o name", "cloud\n"},
 		{"platform update cloud --description d -o json", `"description": "d"`},
 		{"platform clone cloud copy -o name", "copy\n"},
@@ -35,7 +37,8 @@ func TestTypesFromTheCommandLine(t *testing.T) {
 		{"distribution clone os os2 -o name", "os2\n"},
 		{"distribution thumb upload os " + ks, ""},
 		{"distribution thumb download os " + picture, ""},
-		{"host platform set web1 cloud -E Dev -f " + sh.file("ctx.yaml", "settings: [{key: size, value: big}]\n") + " -o json", `"platform": "cloud"`},
+		{"host platform set web1 cloud -E Dev -f " + sh.file("ctx.yaml", "settings: [{key: size, value: big}]\n") +
+			" -o json", `"platform": "cloud"`},
 		{"host platform show web1 -E Dev", "cloud"},
 		{"host distribution set web1 os -E Dev", "os"},
 		{"setting set lang de --host web1 --distribution os -E Dev", ""},
@@ -49,10 +52,14 @@ func TestTypesFromTheCommandLine(t *testing.T) {
 		{"host create web3 --platform cloud --distribution os -E Dev -o json", `"distribution": "os"`},
 		{"host distribution delete web3 -E Dev", ""},
 		{"host platform delete web3 -E Dev", ""},
-		{"host group create G -f " + sh.file("g.yaml", "hosts: [{environment: Dev, host: web1}]\n") + " -o json", `"canonicalName": "Dev/web1"`},
+		{"host group create G -f " + sh.file("g.yaml", "hosts: [{environment: Dev, host: web1}]\n") + " -o json",
+			`"canonicalName": "Dev/web1"`},
 		{"setting set greeting hi --hostgroup G", ""},
 		{"setting list --hostgroup G -o name", "greeting\n"},
-		{"rollout orchestration create roll -f " + sh.file("o.yaml", "applicationsOperations: [{application: web, handler: again}]\norderedHostGroup: [{hostGroup: {name: G}}]\n") + " -o name", "roll\n"},
+		{"rollout orchestration create roll -f " +
+			sh.file("o.yaml",
+				"applicationsOperations: [{application: web, handler: again}]\norderedHostGroup: [{hostGroup: {name: G}}]\n") +
+			" -o name", "roll\n"},
 		{"rollout orchestration clone roll roll2 -o name", "roll2\n"},
 		{"rollout orchestration handler create on --trigger port --orchestration roll -o name", "on\n"},
 		{"rollout orchestration handler list --orchestration roll -o json", `"port"`},

@@ -17,7 +17,8 @@ func TestTemplatePreview(t *testing.T) {
 	if got := sh.ok("template preview" + where + marked + " --start ## --end ##"); got != "web1 ${HOME}" {
 		t.Errorf("with marks: %q", got)
 	}
-	if out, errs, code := sh.run("template preview" + where + bad); code == 0 || out != "" || !strings.Contains(errs, "line 2, column 3") {
+	if out, errs, code := sh.run("template preview" + where + bad); code == 0 || out != "" ||
+		!strings.Contains(errs, "line 2, column 3") {
 		t.Errorf("a template that fails: %d %q %q", code, out, errs)
 	}
 	for _, line := range []string{"template preview web1 -E Dev", "template preview -E Dev --template " + good} {
@@ -46,15 +47,18 @@ files:
 		}
 	}
 	expands("--application motd", "team[a]", "a on web1")
-	if got := sh.ok("template expand web1 -E Dev --application motd"); strings.Contains(got, "canPull") || strings.Contains(got, "[]") {
+	if got := sh.ok("template expand web1 -E Dev --application motd"); strings.Contains(got, "canPull") ||
+		strings.Contains(got, "[]") {
 		t.Errorf("empty fields are printed:\n%s", got)
 	}
-	v2 := sh.file("v2.yaml", strings.NewReplacer("[a]", "[b]", "each:", `mode: "600", each:`).Replace(doc)+"  - {name: new, path: /new, content: fresh}\n")
+	v2 := sh.file("v2.yaml", strings.NewReplacer("[a]", "[b]", "each:", `mode: "600", each:`).Replace(doc)+
+		"  - {name: new, path: /new, content: fresh}\n")
 	expands("-f "+v2, "b on web1", "fresh")
 	sh.ok("application update -f " + v2)
 	expands("--application motd", "b on web1", `mode: "600"`, "fresh")
 	shown := sh.ok("application show motd --contents -o yaml")
-	if !strings.Contains(shown, "content: ${item} on ${_host.name}") || strings.Contains(sh.ok("application show motd -o yaml"), "content:") {
+	if !strings.Contains(shown, "content: ${item} on ${_host.name}") ||
+		strings.Contains(sh.ok("application show motd -o yaml"), "content:") {
 		t.Errorf("show --contents prints\n%s", shown)
 	}
 	sh.ok("application update -f " + sh.file("shown.yaml", shown))

@@ -26,18 +26,33 @@ Administrators of the site see all organizations. Administrators of an organizat
 // tenantCommands returns the commands that suspend organizations and report their usage.
 func tenantCommands() []command {
 	return []command{
-		{use: "suspend ORGANIZATION", short: "Lock the users and keys of an organization out, and make its work wait", long: suspendHelp,
+		{
+			use:     "suspend ORGANIZATION",
+			short:   "Lock the users and keys of an organization out, and make its work wait",
+			long:    suspendHelp,
 			example: "  muster organization suspend acme --reason 'Invoice 1042 is overdue: write to billing@example.org'",
-			route:   "suspensions.set", request: suspensionBody, send: noteSuspension("suspended"),
-			flags: func(f *pflag.FlagSet) { f.String("reason", "", "what its users read; required") }},
-		{use: "resume ORGANIZATION", short: "End the suspension of an organization; the work that has waited continues",
-			route: "suspensions.delete", send: noteSuspension("resumed")},
-		{use: "usage [ORGANIZATION]", short: "List host-hours, hosts, changes and bytes for each day", long: usageHelp, run: listUsage,
+			route:   "suspensions.set",
+			request: suspensionBody,
+			send:    noteSuspension("suspended"),
+			flags:   func(f *pflag.FlagSet) { f.String("reason", "", "what its users read; required") },
+		},
+		{
+			use:   "resume ORGANIZATION",
+			short: "End the suspension of an organization; the work that has waited continues",
+			route: "suspensions.delete",
+			send:  noteSuspension("resumed"),
+		},
+		{
+			use:     "usage [ORGANIZATION]",
+			short:   "List host-hours, hosts, changes and bytes for each day",
+			long:    usageHelp,
+			run:     listUsage,
 			example: "  muster organization usage acme\n  muster organization usage --from 2026-01-01 --to 2026-01-31 -o csv",
 			flags: func(f *pflag.FlagSet) {
 				f.String("from", "", "first day, like 2026-01-01 (default 30 days before the last)")
 				f.String("to", "", "last day (default today)")
-			}},
+			},
+		},
 	}
 }
 
@@ -92,7 +107,8 @@ func listUsage(s *session) error {
 	if err != nil {
 		return err
 	}
-	cols := columns("DAY", "day", "ORGANIZATION", "organization", "HOST-HOURS", "hostHours", "PEAK HOSTS", "peakHosts", "CHANGES", "changes", "BYTES", "bytes", "DELETED", "deleted")
+	cols := columns("DAY", "day", "ORGANIZATION", "organization", "HOST-HOURS", "hostHours", "PEAK HOSTS",
+		"peakHosts", "CHANGES", "changes", "BYTES", "bytes", "DELETED", "deleted")
 	if s.form == formCSV {
 		cols = append(cols, model.Column{Title: "UUID", Field: "uuid"})
 	}

@@ -19,7 +19,8 @@ func TestSuspendedOrganizationShowsItsReason(t *testing.T) {
 			t.Errorf("%s prints %s", line, out)
 		}
 	}
-	if _, stderr, code := sh.run("environment list -O acme"); code == 0 || !strings.Contains(stderr, "is suspended: unpaid") {
+	if _, stderr, code := sh.run("environment list -O acme"); code == 0 ||
+		!strings.Contains(stderr, "is suspended: unpaid") {
 		t.Errorf("%d %s", code, stderr)
 	}
 	sh.ok("organization resume acme")
@@ -31,7 +32,8 @@ func TestAdministratorOfAnOrganizationListsOnlyItsUsage(t *testing.T) {
 	sh := newShell(t).seed()
 	sh.ok("organization create gone")
 	sh.ok("organization delete gone")
-	if out := sh.ok("organization usage -o csv"); !strings.HasPrefix(out, "DAY,ORGANIZATION,HOST-HOURS,") || !strings.Contains(out, ",gone,0,0,0,") {
+	if out := sh.ok("organization usage -o csv"); !strings.HasPrefix(out, "DAY,ORGANIZATION,HOST-HOURS,") ||
+		!strings.Contains(out, ",gone,0,0,0,") {
 		t.Errorf("the site gets %s", out)
 	}
 	password := sh.file("olga", "a long password")

@@ -17,17 +17,25 @@ import (
 const followInterval = time.Second
 
 func timelineCommand() command {
-	return command{use: "timeline HOST", short: "Show what happened to a host, and why: provisioning, edits, changes, drift", route: "host.timeline.show", send: printTimeline,
-		long: "Show the steps that made the machine of a host, its changes, drift that came and went, and the edits that reached it,\n" +
-			"also those of its environment, organization and applications. The provisioning of a deleted host stays for 30 days.",
-		example: "  muster host timeline web1 --since yesterday\n  muster host timeline web1 --follow\n  muster host timeline web1 --kind drift",
+	return command{
+		use:   "timeline HOST",
+		short: "Show what happened to a host, and why: provisioning, edits, changes, drift",
+		route: "host.timeline.show",
+		send:  printTimeline,
+		long: "Show the steps that made the machine of a host, its changes, drift that came and went, " +
+			"and the edits that reached it,\n" +
+			"also those of its environment, organization and applications. " +
+			"The provisioning of a deleted host stays for 30 days.",
+		example: "  muster host timeline web1 --since yesterday\n  muster host timeline web1 --follow\n" +
+			"  muster host timeline web1 --kind drift",
 		flags: func(f *pflag.FlagSet) {
 			f.Bool("follow", false, "keep printing what happens, until interrupted")
 			f.String("since", "", "from this time on: yesterday, 2026-01-31, 24h, 7d")
 			f.String("until", "", "before this time")
 			f.String("kind", "", "only provisioning, edit, change, drift or notice")
 			f.Int("limit", 200, "how many of the newest entries, up to 1000")
-		}}
+		},
+	}
 }
 
 func printTimeline(s *session, op client.Op) error {
@@ -67,7 +75,8 @@ func (s *session) printEntries(entries []spec.TimelineEntry, printed map[string]
 	if s.tabular() || (len(docs) == 0 && s.on("follow")) {
 		return nil
 	}
-	return s.printList(docs, columns("TIME", "time", "KIND", "kind", "RESULT", "result", "USER", "actor", "MESSAGE", "message", "ROLLOUT", "rollout"))
+	return s.printList(docs, columns("TIME", "time", "KIND", "kind", "RESULT", "result", "USER", "actor",
+		"MESSAGE", "message", "ROLLOUT", "rollout"))
 }
 
 func timelineLine(e spec.TimelineEntry) string {

@@ -30,14 +30,18 @@ func printFirstSteps(w io.Writer, env func(string) string) error {
   muster host list -O ORGANIZATION -E ENVIRONMENT
 `
 	}
-	_, err = io.WriteString(w, text+"  muster --help                                          all commands\n  muster help exit-codes                                 exit statuses for scripts\n")
+	_, err = io.WriteString(w, text+"  muster --help                                          all commands\n"+
+		"  muster help exit-codes                                 exit statuses for scripts\n")
 	return err
 }
 
 // helpTopics returns the pages of muster help that do not belong to a command.
 func helpTopics() []*cobra.Command {
 	topics := []*cobra.Command{
-		{Use: "exit-codes", Short: "The exit statuses", Long: `Every command ends with one of these:
+		{
+			Use:   "exit-codes",
+			Short: "The exit statuses",
+			Long: `Every command ends with one of these:
 
    0   done
    1   failed: the server refused it, or there is no such object
@@ -50,8 +54,12 @@ func helpTopics() []*cobra.Command {
   69   unreachable: no response, or the cluster has no leader
   77   not allowed: wrong credentials, or no right
 
-Errors are one line on standard error. Standard output has only the result.`},
-		{Use: "output", Short: "The formats of -o", Long: `-o says how objects are printed:
+Errors are one line on standard error. Standard output has only the result.`,
+		},
+		{
+			Use:   "output",
+			Short: "The formats of -o",
+			Long: `-o says how objects are printed:
 
   table            columns for people, the default
   wide             the same with all other plain fields
@@ -65,8 +73,12 @@ JSON arrays, so an expression for a list begins with [*]. Secrets are masked, un
 			Example: `  muster host list -O acme -E Dev -o name
   muster host list -O acme -E Dev -o jsonpath='[*].name'
   muster host list -O acme -E Dev -o jsonpath='[?@.state == "READY"].name'
-  muster host show web1 -O acme -E Dev -o jsonpath='{.name} is {.state}{"\n"}'`},
-		{Use: "naming-hosts", Short: "How commands name hosts", Long: `One host is the first argument of a command, as HOST or ENVIRONMENT/HOST.
+  muster host show web1 -O acme -E Dev -o jsonpath='{.name} is {.state}{"\n"}'`,
+		},
+		{
+			Use:   "naming-hosts",
+			Short: "How commands name hosts",
+			Long: `One host is the first argument of a command, as HOST or ENVIRONMENT/HOST.
 For several, give -q SELECTOR in its place: see muster help selectors.
 host list and host count also take the selector without -q.
 
@@ -75,9 +87,13 @@ mode you mean. muster inventory run also takes -n NAME and -n all, as Vogeler di
 			Example: `  muster host install web1 shop
   muster host install shop -q 'env:Prod label.tier:web'
   muster machine reboot Prod/web1
-  muster setting set port 8080 --host web1`},
+  muster setting set port 8080 --host web1`,
+		},
 		selectorTopic(),
-		{Use: "rights", Short: "The groups, and what their members may do", Long: `Every organization, environment and host has these groups:
+		{
+			Use:   "rights",
+			Short: "The groups, and what their members may do",
+			Long: `Every organization, environment and host has these groups:
 
   admin        everything, also groups, application keys, enrollment tokens and the organization itself
   users        everything else
@@ -89,12 +105,20 @@ mode you mean. muster inventory run also takes -n NAME and -n all, as Vogeler di
 The innermost level at which a user is in a group decides. Administrators of the organization have all rights in it.
 docs/how-to/access.md has examples.`,
 			Example: `  muster group add users anna -O acme
-  muster group add readonly ben -O acme -E Prod`},
-		{Use: "fields", Short: "What to write in the files given with -f", Long: `docs/reference/applications.md lists the fields of an application, with an example. For other objects, look at one that exists,
+  muster group add readonly ben -O acme -E Prod`,
+		},
+		{
+			Use:   "fields",
+			Short: "What to write in the files given with -f",
+			Long: `docs/reference/applications.md lists the fields of an application, with an example. For other objects, look at one that exists,
 or at the schemas that a server describes at /api/docs. Files are YAML or JSON. An unknown field is an error.`,
 			Example: `  muster application show web -O acme -o yaml
-  muster application create -f web.yaml -O acme --dry-run`},
-		{Use: "variables", Short: "The environment variables", Long: `Flags take precedence over variables, and variables over the stored login
+  muster application create -f web.yaml -O acme --dry-run`,
+		},
+		{
+			Use:   "variables",
+			Short: "The environment variables",
+			Long: `Flags take precedence over variables, and variables over the stored login
 with its default organization and environment (muster context set):
 
   MUSTER_API             root of the API, ending in /api; default http://localhost:8000/api
@@ -107,7 +131,8 @@ with its default organization and environment (muster context set):
   XDG_CONFIG_HOME        directory for the stored logins, muster/contexts.yaml (default: ~/.config)
   VISUAL, EDITOR         editor for the command edit (default: vi)
 
-Secrets are never arguments: they are read from files, standard input or a terminal.`},
+Secrets are never arguments: they are read from files, standard input or a terminal.`,
+		},
 	}
 	for _, topic := range topics { // the default omits the examples of commands that cannot be run
 		topic.SetHelpTemplate("{{.Long}}{{with .Example}}\n\n{{.}}{{end}}\n")

@@ -58,7 +58,8 @@ func groupTree(s *session, op client.Op) error {
 			}
 		}
 		return rows
-	}, columns("GROUP", "object.name", "ENVIRONMENT", "environment", "HOST", "host", "USERS", "object.users", "KEYS", "object.applicationKeys"))
+	}, columns("GROUP", "object.name", "ENVIRONMENT", "environment", "HOST", "host", "USERS",
+		"object.users", "KEYS", "object.applicationKeys"))
 }
 
 // settingTree prints the settings of all levels.
@@ -82,10 +83,12 @@ func settingTree(s *session, op client.Op) error {
 					rows = append(rows, rowsOf(e.Environment, h.Host, "platform "+h.Platform.Platform, h.Platform.Settings)...)
 				}
 				if h.Distribution != nil {
-					rows = append(rows, rowsOf(e.Environment, h.Host, "distribution "+h.Distribution.Distribution, h.Distribution.Settings)...)
+					rows = append(rows,
+						rowsOf(e.Environment, h.Host, "distribution "+h.Distribution.Distribution, h.Distribution.Settings)...)
 				}
 			}
 		}
 		return rows
-	}, columns("KEY", "object.key", "VALUE", "object.value", "ENVIRONMENT", "environment", "HOST", "host", "OF", "of", "LINK", "object.link"))
+	}, columns("KEY", "object.key", "VALUE", "object.value", "ENVIRONMENT", "environment", "HOST",
+		"host", "OF", "of", "LINK", "object.link"))
 }

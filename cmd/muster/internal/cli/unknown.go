@@ -10,8 +10,8 @@ import (
 // maxSuggestions is how many commands are suggested for an unknown one.
 const maxSuggestions = 3
 
-// refuseUnknownCommand checks the arguments of a command that only has subcommands. Its error suggests the commands of that name
-// elsewhere, or else those with a similar name.
+// refuseUnknownCommand checks the arguments of a command that only has subcommands. Its error suggests the commands of
+// that name elsewhere, or else those with a similar name.
 func refuseUnknownCommand(cmd *cobra.Command, args []string) error {
 	if len(args) == 0 {
 		return nil
@@ -36,8 +36,8 @@ func refuseUnknownCommand(cmd *cobra.Command, args []string) error {
 	return usagef("unknown command %q: %s", args[0], hint)
 }
 
-// commandsNamed returns the paths of the commands below parent that are called args[0]. If some have the subcommand args[1], it
-// returns only those subcommands.
+// commandsNamed returns the paths of the commands below parent that are called args[0]. If some have the subcommand
+// args[1], it returns only those subcommands.
 func commandsNamed(parent *cobra.Command, args []string) []string {
 	var named, closer []string
 	for queue := slices.Clone(parent.Commands()); len(queue) > 0; queue = queue[1:] {
@@ -57,7 +57,8 @@ func commandsNamed(parent *cobra.Command, args []string) []string {
 	return named
 }
 
-// flagError returns the error for a wrong flag. If the command is unknown too, that is the cause, and is reported instead.
+// flagError returns the error for a wrong flag. If the command is unknown too, that is the cause, and is reported
+// instead.
 func flagError(cmd *cobra.Command, err error) error {
 	if args := cmd.Flags().Args(); cmd.HasSubCommands() && len(args) > 0 {
 		return refuseUnknownCommand(cmd, args)

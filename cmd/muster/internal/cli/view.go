@@ -27,14 +27,36 @@ A view is computed when it is queried, within 10 seconds.`
 
 func viewCommand() command {
 	const example = "  muster inventory view load ./_design\n  muster inventory view query reports/by_os --group"
-	return command{use: "view", alias: "views", short: "Reports in JavaScript over the documents of all hosts", long: viewHelp, in: []string{"org", "env"}, example: example, sub: []command{
-		{use: "load DIR", short: "Load the design documents in a directory, and replace those of the same names", long: viewHelp,
-			example: "  muster inventory view load ./_design", route: "inventory.designs.load", extra: 1, send: loadDesigns},
-		{use: "list", short: "List the views", route: "inventory.designs.list", send: listViews},
-		{use: "query DESIGN/VIEW", alias: "show", short: "Compute a view", run: queryView, flags: viewFlags,
-			example: "  muster inventory view query system_records/by_name\n  muster inventory view query reports/by_os --group -q env:prod -o csv"},
-		{use: "delete DESIGN", short: "Delete a design document with its views", route: "inventory.designs.delete"},
-	}}
+	return command{
+		use:     "view",
+		alias:   "views",
+		short:   "Reports in JavaScript over the documents of all hosts",
+		long:    viewHelp,
+		in:      []string{"org", "env"},
+		example: example,
+		sub: []command{
+			{
+				use:     "load DIR",
+				short:   "Load the design documents in a directory, and replace those of the same names",
+				long:    viewHelp,
+				example: "  muster inventory view load ./_design",
+				route:   "inventory.designs.load",
+				extra:   1,
+				send:    loadDesigns,
+			},
+			{use: "list", short: "List the views", route: "inventory.designs.list", send: listViews},
+			{
+				use:   "query DESIGN/VIEW",
+				alias: "show",
+				short: "Compute a view",
+				run:   queryView,
+				flags: viewFlags,
+				example: "  muster inventory view query system_records/by_name\n" +
+					"  muster inventory view query reports/by_os --group -q env:prod -o csv",
+			},
+			{use: "delete DESIGN", short: "Delete a design document with its views", route: "inventory.designs.delete"},
+		},
+	}
 }
 
 func viewFlags(f *pflag.FlagSet) {
@@ -96,7 +118,8 @@ func loadDesigns(s *session, op client.Op) (err error) {
 	}
 	if err = listViews(s, op); err == nil && s.tabular() {
 		s.reported = true
-		s.note("loaded into organization %s; compute one with muster inventory view query DESIGN/VIEW", oneLine(op.Params["org"]))
+		s.note("loaded into organization %s; compute one with muster inventory view query DESIGN/VIEW",
+			oneLine(op.Params["org"]))
 	}
 	return err
 }

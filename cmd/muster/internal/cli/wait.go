@@ -42,7 +42,8 @@ func (s *session) waitShownBy(progress string, until func(ctx context.Context) e
 	return err
 }
 
-// waitForHost waits for the changes of a host after a number. On a terminal it shows finished tasks, and why the first open change waits.
+// waitForHost waits for the changes of a host after a number. On a terminal it shows finished tasks, and why the first
+// open change waits.
 func (s *session) waitForHost(host map[string]string, after int) error {
 	return s.wait(func(ctx context.Context) error {
 		shown := map[string]bool{}
@@ -93,8 +94,8 @@ func waitingOf(changes []model.ChangeView) string {
 	return ""
 }
 
-// noteFailures prints the first failed tasks of a change, and returns the number of all. Tasks that were skipped after a failure do
-// not count.
+// noteFailures prints the first failed tasks of a change, and returns the number of all. Tasks that were skipped after
+// a failure do not count.
 func (s *session) noteFailures(ch model.ChangeView) (failed int) {
 	const shown = 5
 	skipped := 0
@@ -141,7 +142,8 @@ func (s *session) waitForRollout() error {
 		})
 		line.clear()
 		for _, f := range end.Failures {
-			s.note("%s", oneLine(fmt.Sprintf("%s, %s: %s", hostChange(f.Environment, f.Host, f.OrderNum), f.Description, f.Error)))
+			s.note("%s",
+				oneLine(fmt.Sprintf("%s, %s: %s", hostChange(f.Environment, f.Host, f.OrderNum), f.Description, f.Error)))
 		}
 		if err != nil { // the changes continue without this command
 			for _, w := range end.Waiting {
@@ -161,7 +163,8 @@ func (s *session) waitForRollout() error {
 			return failedError(end.Failed, "change")
 		case end.State == model.RolloutFailed && end.Reason != "":
 			return &statusError{status: exitTasksFailed, err: errors.New(oneLine(end.Reason))}
-		case controls != "retry" && (end.Counts.Canceled > 0 || end.State == model.RolloutStopped || end.State == model.RolloutReplaced):
+		case controls != "retry" &&
+			(end.Counts.Canceled > 0 || end.State == model.RolloutStopped || end.State == model.RolloutReplaced):
 			return &statusError{status: exitTasksFailed, err: errors.New("the rollout has not reached all its hosts")}
 		}
 		return err
@@ -190,21 +193,27 @@ func (s *session) noteWaves() {
 	}
 }
 
-// paceWrites returns a function that waits for the command's writes so far, and fails if no more may follow. Otherwise writes to one host
-// each would reach all hosts at once. It returns nil unless the command or the organization's default asks for waves.
+// paceWrites returns a function that waits for the command's writes so far, and fails if no more may follow. Otherwise
+// writes to one host each would reach all hosts at once. It returns nil unless the command or the organization's
+// default asks for waves.
 func (s *session) paceWrites(org string, line *statusLine) func() error {
 	if s.text("batch") == model.BatchAll {
 		return nil
 	}
 	defaults := sync.OnceValues(func() (model.Waves, error) { // after the first write, which may be that of the default
 		var doc model.Organization
-		op := client.Op{Name: "organizations.show", Params: map[string]string{"org": org}, Query: url.Values{"obfuscate": {"true"}}}
+		op := client.Op{
+			Name:   "organizations.show",
+			Params: map[string]string{"org": org},
+			Query:  url.Values{"obfuscate": {"true"}},
+		}
 		err := s.cl.Call(s.ctx, op, &doc)
 		return doc.Waves, err
 	})
 	return func() error {
 		waves, err := defaults()
-		if model.CodeOf(err) == model.NotFound || model.CodeOf(err) == model.Forbidden { // rights in one environment do not show the default
+		// rights in one environment do not show the default
+		if model.CodeOf(err) == model.NotFound || model.CodeOf(err) == model.Forbidden {
 			err = nil
 		}
 		if err != nil || (len(s.waves()) == 0 && cmp.Or(waves.Batch, model.BatchAll) == model.BatchAll) {
@@ -224,7 +233,10 @@ func (s *session) paceWrites(org string, line *statusLine) func() error {
 			case err != nil && len(end.Waiting) > 0:
 				return fmt.Errorf("%w; %s", err, oneLine(planWait(end.Waiting[0])))
 			case err == nil && (end.Failed >= max(limit, 1) || end.State == model.RolloutStopped || end.Counts.Canceled > 0):
-				return &statusError{status: exitTasksFailed, err: fmt.Errorf("hosts have failed or were left out: see muster rollout show %s", end.ID)}
+				return &statusError{
+					status: exitTasksFailed,
+					err:    fmt.Errorf("hosts have failed or were left out: see muster rollout show %s", end.ID),
+				}
 			}
 			return err
 		})

@@ -23,7 +23,8 @@ func TestColumnsOfWideNames(t *testing.T) {
 		items = append(items, doc)
 	}
 	var b bytes.Buffer
-	if err := (printer{&b, formTable}).printList(items, columns("NAME", "name", "STATE", "state", "WHAT", "what")); err != nil {
+	if err := (printer{&b, formTable}).printList(items,
+		columns("NAME", "name", "STATE", "state", "WHAT", "what")); err != nil {
 		t.Fatal(err)
 	}
 	if want := "NAME  STATE  WHAT\nweb1  READY\n漢字  READY\nq\u0303web  READY\n      READY\n"; b.String() != want {
@@ -31,7 +32,8 @@ func TestColumnsOfWideNames(t *testing.T) {
 	}
 }
 
-// TestProgressIsOneLine checks that progress is cut to the width of the terminal, since only one line can be overwritten.
+// TestProgressIsOneLine checks that progress is cut to the width of the terminal, since only one line can be
+// overwritten.
 func TestProgressIsOneLine(t *testing.T) {
 	for text, want := range map[string]string{
 		"12 of 40: host Dev/web1":     "12 of 40: ",
@@ -58,7 +60,9 @@ func TestProgressIsOneLine(t *testing.T) {
 // A table is at most 100 columns wide with any names, and -o wide truncates nothing.
 func TestTablesFit100Columns(t *testing.T) {
 	t.Parallel()
-	for _, name := range []string{"a", strings.Repeat("x", 40), strings.Repeat("x", 300), strings.Repeat("long words ", 90), strings.Repeat("漢字", 90)} {
+	for _, name := range []string{
+		"a", strings.Repeat("x", 40), strings.Repeat("x", 300), strings.Repeat("long words ", 90), strings.Repeat("漢字", 90),
+	} {
 		for n := 1; n <= 20; n++ {
 			doc := map[string]string{}
 			var pairs []string
@@ -118,7 +122,10 @@ func TestLongColumnsAreTruncatedFirst(t *testing.T) {
 	const at = "2026-12-21 23:38:03"
 	var b bytes.Buffer
 	long := strings.Repeat("word ", 12)
-	if err := (printer{&b, formTable}).printTable([][]string{{"NUMBER", "TIME", "USER", "STATE", "WHAT", "CAUSE", "WAITS"}, {"1", at, "anna", "PENDING", long, long, long}}, 4); err != nil {
+	if err := (printer{&b, formTable}).printTable([][]string{
+		{"NUMBER", "TIME", "USER", "STATE", "WHAT", "CAUSE", "WAITS"},
+		{"1", at, "anna", "PENDING", long, long, long},
+	}, 4); err != nil {
 		t.Fatal(err)
 	}
 	if got := b.String(); !strings.Contains(got, at) || widest(got) > tableWidth {
@@ -146,7 +153,8 @@ func TestHelpTopicsShowTheirExamples(t *testing.T) {
 		root := Root("dev", func(string) string { return "" })
 		root.SetOut(&b)
 		root.SetArgs([]string{"help", topic.Name()})
-		if err := root.ExecuteContext(t.Context()); err != nil || !strings.Contains(b.String(), topic.Long) || !strings.Contains(b.String(), topic.Example) {
+		if err := root.ExecuteContext(t.Context()); err != nil || !strings.Contains(b.String(), topic.Long) ||
+			!strings.Contains(b.String(), topic.Example) {
 			t.Errorf("muster help %s: %v\n%s", topic.Name(), err, &b)
 		}
 	}
@@ -157,7 +165,12 @@ func TestHelpOfUnknownTopicFails(t *testing.T) {
 	for _, c := range []struct {
 		args []string
 		code int
-	}{{[]string{"help", "outputs"}, exitUsage}, {[]string{"help", "host", "nothing"}, exitUsage}, {[]string{"help", "host", "list"}, exitDone}, {[]string{"help"}, exitDone}} {
+	}{
+		{[]string{"help", "outputs"}, exitUsage},
+		{[]string{"help", "host", "nothing"}, exitUsage},
+		{[]string{"help", "host", "list"}, exitDone},
+		{[]string{"help"}, exitDone},
+	} {
 		root := Root("dev", func(string) string { return "" })
 		root.SetOut(io.Discard)
 		root.SetArgs(c.args)

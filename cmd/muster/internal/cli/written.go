@@ -47,10 +47,19 @@ func (c command) noteWritten(s *session, op client.Op, answer []byte) {
 	s.note("%s", oneLine(org+text))
 }
 
-// objectOf describes the object of a route in words, like "file motd of application web", and returns the organization with a colon,
-// unless that is the object. name is the name of a new object in a collection.
+// objectOf describes the object of a route in words, like "file motd of application web", and returns the organization
+// with a colon, unless that is the object. name is the name of a new object in a collection.
 func objectOf(route spec.Route, params map[string]string, name string) (org, object string) {
-	words := map[string]string{"instance": "machine", "machine": "machine", "platform": "platform", "distribution": "distribution", "totp": "one-time codes", "thumb": "picture", "compliance": "drift", "drift": "drift"}
+	words := map[string]string{
+		"instance":     "machine",
+		"machine":      "machine",
+		"platform":     "platform",
+		"distribution": "distribution",
+		"totp":         "one-time codes",
+		"thumb":        "picture",
+		"compliance":   "drift",
+		"drift":        "drift",
+	}
 	var parts []string
 	path := strings.Split(strings.Trim(strings.ReplaceAll(route.Pattern, "{type}", params["type"]), "/"), "/")
 	for i := 0; i < len(path); i++ {
@@ -60,11 +69,13 @@ func objectOf(route spec.Route, params map[string]string, name string) (org, obj
 		case !last && strings.HasPrefix(path[i+1], "{"):
 			i++
 			parts = append(parts, singular(word)+" "+params[strings.Trim(path[i], "{}.")])
-		case last && route.Method == spec.POST && route.Status == http.StatusCreated && words[word] != "machine" && word != "properties":
+		case last && route.Method == spec.POST && route.Status == http.StatusCreated &&
+			words[word] != "machine" && word != "properties":
 			parts = append(parts, strings.TrimSpace(singular(word)+" "+name))
 		case words[word] != "":
 			parts = append(parts, words[word])
-		case last && route.Method == spec.POST && word != "lock" && word != "unlock" && word != "properties" && word[0] != '_':
+		case last && route.Method == spec.POST && word != "lock" &&
+			word != "unlock" && word != "properties" && word[0] != '_':
 			parts = append(parts, singular(word))
 		case last && route.Method != spec.POST && word[0] != '_':
 			parts = append(parts, word)
@@ -95,8 +106,10 @@ func singular(collection string) string {
 // pastTense returns what a command did.
 func pastTense(verb string) string {
 	irregular := map[string]string{
-		"set": "set", "reset": "reset", "run": "ran", "edit": "updated", "add": "updated", "remove": "updated", "password": "set the", "logout": "ended all",
-		"off": "turned off", "begin": "prepared", "forget": "forgot", "token": "created", "test": "sent a test message to", "cancel": "canceled",
+		"set": "set", "reset": "reset", "run": "ran", "edit": "updated", "add": "updated", "remove": "updated",
+		"password": "set the", "logout": "ended all",
+		"off": "turned off", "begin": "prepared", "forget": "forgot", "token": "created",
+		"test": "sent a test message to", "cancel": "canceled",
 		"reenroll": "revoked the keys of the",
 	}
 	switch {

@@ -15,13 +15,15 @@ import (
 	"github.com/muster-hq/muster/internal/limits"
 )
 
-const adminListenHelp = "private `address` for /metrics, the health checks and RabbitMQ's /bus/auth, like :8003; it asks for no login (default: none, and no metrics are collected)"
+const adminListenHelp = "private `address` for /metrics, the health checks and RabbitMQ's /bus/auth, like :8003; " +
+	"it asks for no login (default: none, and no metrics are collected)"
 
 func (c *config) checkAdminListen() error {
 	if c.AdminListen == "" || isAddress(c.AdminListen) {
 		return nil
 	}
-	return fmt.Errorf("--admin-listen %q is not an address with a port, like :8003, 10.0.0.1:8003 or [::1]:8003", c.AdminListen)
+	return fmt.Errorf("--admin-listen %q is not an address with a port, like :8003, 10.0.0.1:8003 or [::1]:8003",
+		c.AdminListen)
 }
 
 // serveAdmin opens and serves the private port, if there is one. It does not depend on the core.
@@ -70,8 +72,8 @@ func (m *server) adminHandler() http.Handler {
 	return mux
 }
 
-// withoutAdminPaths refuses what only the private port serves. An http.ServeMux would clean paths by redirecting, which the published
-// client does not follow (contract section 1.1).
+// withoutAdminPaths refuses what only the private port serves. An http.ServeMux would clean paths by redirecting, which
+// the published client does not follow (contract section 1.1).
 func withoutAdminPaths(public http.Handler) http.Handler {
 	return http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
 		if path := r.URL.Path; path != "/metrics" && path != "/bus/auth" && !strings.HasPrefix(path, "/bus/auth/") {
@@ -80,6 +82,7 @@ func withoutAdminPaths(public http.Handler) http.Handler {
 		}
 		w.Header().Set("Content-Type", "application/json")
 		w.WriteHeader(http.StatusNotFound)
-		fmt.Fprintln(w, `{"error":["/metrics and /bus/auth are served only at the address of --admin-listen; the metrics of an organization are at /api/organizations/ORG/metrics"]}`)
+		fmt.Fprintln(w,
+			`{"error":["/metrics and /bus/auth are served only at the address of --admin-listen; the metrics of an organization are at /api/organizations/ORG/metrics"]}`)
 	})
 }

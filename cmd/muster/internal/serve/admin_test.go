@@ -9,8 +9,13 @@ import (
 // The published client does not follow the redirects by which an http.ServeMux cleans paths.
 func TestPublicPortRefusesAdminPathsAndLeavesOthersUnchanged(t *testing.T) {
 	for path, passes := range map[string]bool{
-		"/api/organizations/o/jobs/j//_run": true, "/api/organizations/../x": true, "/api/organizations/o/metrics": true,
-		"/bus/auth/user": false, "/bus/auth": false, "/metrics": false, "/%6detrics": false,
+		"/api/organizations/o/jobs/j//_run": true,
+		"/api/organizations/../x":           true,
+		"/api/organizations/o/metrics":      true,
+		"/bus/auth/user":                    false,
+		"/bus/auth":                         false,
+		"/metrics":                          false,
+		"/%6detrics":                        false,
 	} {
 		got := ""
 		w := httptest.NewRecorder()

@@ -116,7 +116,12 @@ func (a agentAPI) live(ctx context.Context, orgID, rolloutID, cursor string) (ou
 
 // ReadFile implements api.Agents.
 func (a agentAPI) ReadFile(ctx context.Context, hostID, path string, offset int64) (api.FilePart, error) {
-	out, err := a.ask(ctx, hostID, wire.Question{Subject: wire.SubjectFile, Name: path, Offset: offset, Limit: wire.MaxPart})
+	out, err := a.ask(ctx, hostID, wire.Question{
+		Subject: wire.SubjectFile,
+		Name:    path,
+		Offset:  offset,
+		Limit:   wire.MaxPart,
+	})
 	return api.FilePart{Data: out.Part, Size: out.Size, End: out.End, Tag: out.Tag}, err
 }
 
@@ -131,8 +136,14 @@ func (a agentAPI) Preview(ctx context.Context, hostID string, tasks []model.Task
 	steps := make([]wire.Step, len(tasks))
 	for i, t := range tasks {
 		steps[i] = wire.Step{
-			Collection: t.Collection, Resource: t.Resource, Verb: wire.Verb(t.Verb), Action: t.Action, Want: t.Want, Restart: t.Restart, Purge: t.Purge,
-			Dropped: t.Dropped,
+			Collection: t.Collection,
+			Resource:   t.Resource,
+			Verb:       wire.Verb(t.Verb),
+			Action:     t.Action,
+			Want:       t.Want,
+			Restart:    t.Restart,
+			Purge:      t.Purge,
+			Dropped:    t.Dropped,
 		}
 	}
 	data, err := wire.Compress(steps)

@@ -24,9 +24,9 @@ import (
 	"github.com/muster-hq/muster/internal/atomicfile"
 )
 
-// backups writes snapshots of the cluster to this node's disk at intervals. Each node writes its own, so neither the loss of a node nor a
-// change of leader leaves a gap. Most are checkpoints, which share their files with the node's state. One a day is a file, since damage
-// to a shared file hits all checkpoints.
+// backups writes snapshots of the cluster to this node's disk at intervals. Each node writes its own, so neither the
+// loss of a node nor a change of leader leaves a gap. Most are checkpoints, which share their files with the node's
+// state. One a day is a file, since damage to a shared file hits all checkpoints.
 type backups struct {
 	dir   string
 	every time.Duration // 0: no snapshots
@@ -49,7 +49,17 @@ type snapshotSaver interface {
 }
 
 func newBackups(cfg config, n *cluster.Node, log *slog.Logger) *backups {
-	b := &backups{dir: cfg.SnapshotDir, every: cfg.SnapshotEvery, keep: cfg.SnapshotKeep, age: cfg.SnapshotAge, name: n.Name(), node: n, space: storage.DiskSpace, log: log, local: n.Local}
+	b := &backups{
+		dir:   cfg.SnapshotDir,
+		every: cfg.SnapshotEvery,
+		keep:  cfg.SnapshotKeep,
+		age:   cfg.SnapshotAge,
+		name:  n.Name(),
+		node:  n,
+		space: storage.DiskSpace,
+		log:   log,
+		local: n.Local,
+	}
 	b.size = func() int64 { return n.Stats().StateBytes }
 	b.probe = filepath.Join(cfg.clusterDir(), "lock")
 	if b.dir == "" {
@@ -69,8 +79,8 @@ const (
 	backupTime    = "20060102T150405.000Z"
 )
 
-// run writes snapshots until ctx ends. The nodes of a cluster do it at different times. After a restart the interval continues where it
-// was.
+// run writes snapshots until ctx ends. The nodes of a cluster do it at different times. After a restart the interval
+// continues where it was.
 func (b *backups) run(ctx context.Context) {
 	if b.every <= 0 {
 		return
@@ -94,7 +104,8 @@ func (b *backups) run(ctx context.Context) {
 	}
 }
 
-// runOnce writes a snapshot and returns the time until the next. The status shows every result; the log reports a full disk only once.
+// runOnce writes a snapshot and returns the time until the next. The status shows every result; the log reports a full
+// disk only once.
 func (b *backups) runOnce(ctx context.Context) (next time.Duration) {
 	status := *cmp.Or(b.last.Load(), &spec.Backup{})
 	_ = b.prune(time.Now()) // may make room after a change of the settings; the next call reports an error
@@ -138,14 +149,15 @@ func (b *backups) fileDue(now time.Time) bool {
 	return last.path == "" || now.Sub(last.at) >= min(fileEvery, cmp.Or(b.age, fileEvery)) || last.at.After(now)
 }
 
-// canLink reports whether the snapshots are on the file system of the state. Otherwise a checkpoint would be a copy, like a file.
+// canLink reports whether the snapshots are on the file system of the state. Otherwise a checkpoint would be a copy,
+// like a file.
 func (b *backups) canLink() bool {
 	link := filepath.Join(b.dir, b.tempPrefix()+"0")
 	return errors.Join(os.MkdirAll(b.dir, 0o700), os.Link(b.probe, link), os.Remove(link)) == nil
 }
 
-// checkSpace returns an error if another file or checkpoint would fill the disk. On the disk of the state, a file must also leave the
-// room without which the cluster refuses new data.
+// checkSpace returns an error if another file or checkpoint would fill the disk. On the disk of the state, a file must
+// also leave the room without which the cluster refuses new data.
 func (b *backups) checkSpace(asFile, linked bool) error {
 	free, total, err := b.space(b.dir)
 	if err != nil {
@@ -169,7 +181,8 @@ func (b *backups) checkSpace(asFile, linked bool) error {
 	if !storage.NearlyFull(free-need, total) && free-need >= reserve {
 		return nil
 	}
-	return fmt.Errorf("%sthe disk under %s has %d MiB free, which is too little for %s of %d MiB: make room, or keep fewer (--snapshot-keep)",
+	return fmt.Errorf("%sthe disk under %s has %d MiB free, which is too little for %s of %d MiB: "+
+		"make room, or keep fewer (--snapshot-keep)",
 		pausedPrefix, b.dir, free>>20, what, need>>20)
 }
 
@@ -320,7 +333,8 @@ func (b *backups) list() []snapshotFile {
 	return out
 }
 
-// prune deletes snapshots beyond the newest keep, and those older than age. The newest always stays, and so does the newest file.
+// prune deletes snapshots beyond the newest keep, and those older than age. The newest always stays, and so does the
+// newest file.
 func (b *backups) prune(now time.Time) error {
 	all := b.list()
 	file := newestFile(all)

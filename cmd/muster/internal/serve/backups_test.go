@@ -56,7 +56,16 @@ func (e emptyState) SaveCheckpoint(_ context.Context, dir string) (state.Snapsho
 }
 
 func TestOneSnapshotADayIsAFile(t *testing.T) {
-	b := &backups{dir: t.TempDir(), every: time.Hour, keep: 2, name: "n1", node: emptyState{t}, log: slog.New(slog.DiscardHandler), space: storage.DiskSpace, size: sized(0)}
+	b := &backups{
+		dir:   t.TempDir(),
+		every: time.Hour,
+		keep:  2,
+		name:  "n1",
+		node:  emptyState{t},
+		log:   slog.New(slog.DiscardHandler),
+		space: storage.DiskSpace,
+		size:  sized(0),
+	}
 	b.probe = filepath.Join(t.TempDir(), "lock")
 	turn := func(want ...string) {
 		t.Helper()
@@ -89,8 +98,14 @@ func TestSnapshotsPauseWhileTheDiskIsNearlyFull(t *testing.T) {
 	free := int64(10 << 30)
 	log := &bytes.Buffer{}
 	b := &backups{
-		dir: filepath.Join(t.TempDir(), "snapshots"), every: time.Hour, keep: 5, name: "n1", node: emptyState{t}, log: slog.New(slog.NewTextHandler(log, nil)),
-		space: func(string) (int64, int64, error) { return free, 100 << 30, nil }, size: sized(100),
+		dir:   filepath.Join(t.TempDir(), "snapshots"),
+		every: time.Hour,
+		keep:  5,
+		name:  "n1",
+		node:  emptyState{t},
+		log:   slog.New(slog.NewTextHandler(log, nil)),
+		space: func(string) (int64, int64, error) { return free, 100 << 30, nil },
+		size:  sized(100),
 	}
 	turns := func(want time.Duration, files int) {
 		t.Helper()
@@ -122,7 +137,16 @@ func TestSnapshotsPauseWhileTheDiskIsNearlyFull(t *testing.T) {
 
 // The new snapshot is reported together with the error.
 func TestStatusReportsSnapshotsThatCannotBeRemoved(t *testing.T) {
-	b := &backups{dir: t.TempDir(), every: time.Hour, keep: 1, name: "n1", node: emptyState{t}, log: slog.New(slog.DiscardHandler), space: storage.DiskSpace, size: sized(0)}
+	b := &backups{
+		dir:   t.TempDir(),
+		every: time.Hour,
+		keep:  1,
+		name:  "n1",
+		node:  emptyState{t},
+		log:   slog.New(slog.DiscardHandler),
+		space: storage.DiskSpace,
+		size:  sized(0),
+	}
 	stuck := filepath.Join(b.dir, "muster-n1-20200101T000000.000Z.snapshot", "file") // a directory with something in it
 	if err := os.MkdirAll(stuck, 0o700); err != nil {
 		t.Fatal(err)
@@ -145,8 +169,15 @@ func TestDailyFileLeavesRoomForNewDataAndCheckpointsGoOn(t *testing.T) {
 	const size, total = 1 << 30, 100 << 30
 	free := storage.Needed(size, total) + size - 1
 	b := &backups{
-		dir: t.TempDir(), probe: filepath.Join(t.TempDir(), "lock"), every: time.Hour, keep: 5, name: "n1", node: emptyState{t}, log: slog.New(slog.DiscardHandler),
-		space: func(string) (int64, int64, error) { return free, total, nil }, size: sized(size),
+		dir:   t.TempDir(),
+		probe: filepath.Join(t.TempDir(), "lock"),
+		every: time.Hour,
+		keep:  5,
+		name:  "n1",
+		node:  emptyState{t},
+		log:   slog.New(slog.DiscardHandler),
+		space: func(string) (int64, int64, error) { return free, total, nil },
+		size:  sized(size),
 	}
 	if err := os.WriteFile(b.probe, nil, 0o600); err != nil {
 		t.Fatal(err)
@@ -154,7 +185,8 @@ func TestDailyFileLeavesRoomForNewDataAndCheckpointsGoOn(t *testing.T) {
 	for range 3 {
 		b.runOnce(t.Context())
 	}
-	if all, last := b.list(), b.last.Load(); len(all) != 3 || newestFile(all).path != "" || !strings.Contains(last.Error, "too little for a snapshot file") {
+	if all, last := b.list(), b.last.Load(); len(all) != 3 || newestFile(all).path != "" ||
+		!strings.Contains(last.Error, "too little for a snapshot file") {
 		t.Errorf("without room for a file there are %v, and the status is %+v", all, last)
 	}
 	free++

@@ -41,7 +41,8 @@ func (q bootQuestion) answer(list *provision.BootList) ([]byte, error) {
 	return json.Marshal(list.Report(time.Now()))
 }
 
-// bootNetwork implements provision.BootNetwork. A machine boots only once, so each node keeps what it has seen, and repeats that to the leader.
+// bootNetwork implements provision.BootNetwork. A machine boots only once, so each node keeps what it has seen, and
+// repeats that to the leader.
 type bootNetwork struct {
 	n    *cluster.Node
 	list *provision.BootList
@@ -83,8 +84,8 @@ func (b bootNetwork) announce(ctx context.Context, own netip.AddrPort) {
 // maxISOServices is how many nodes the CD image tries.
 const maxISOServices = 7
 
-// bootISO serves /gpxe, from which ComodIT's combox downloads a CD image that boots from the cluster. The query has a secret, so the
-// request never reaches the API and its log.
+// bootISO serves /gpxe, from which ComodIT's combox downloads a CD image that boots from the cluster. The query has a
+// secret, so the request never reaches the API and its log.
 type bootISO struct {
 	cfg      config
 	machines provision.DriverQueries
@@ -126,7 +127,8 @@ func (b *bootISO) imageFor(ctx context.Context, q url.Values) (image []byte, sta
 		return nil, http.StatusServiceUnavailable, errors.New("the cluster has no leader: try again")
 	}
 	if !hasAccessKeys(view, q) {
-		return nil, http.StatusForbidden, errors.New("give org_name, access_key and secret_key of an organization: see muster organization show")
+		return nil, http.StatusForbidden, errors.New(
+			"give org_name, access_key and secret_key of an organization: see muster organization show")
 	}
 	if err := b.cfg.reachOf(q.Get("org_name")).CheckNetworkBoot(); err != nil {
 		return nil, http.StatusForbidden, err
@@ -136,7 +138,8 @@ func (b *bootISO) imageFor(ctx context.Context, q url.Values) (image []byte, sta
 		return nil, http.StatusServiceUnavailable, err
 	}
 	if len(report.Services) == 0 {
-		return nil, http.StatusConflict, errors.New("no node serves machines that boot from the network: the site's operator starts one with muster server --pxe-listen")
+		return nil, http.StatusConflict, errors.New("no node serves machines that boot from the network: " +
+			"the site's operator starts one with muster server --pxe-listen")
 	}
 	image, err = b.build(report.Services[:min(len(report.Services), maxISOServices)])
 	return image, http.StatusConflict, err
@@ -150,7 +153,8 @@ func (b *bootISO) build(services []netip.AddrPort) ([]byte, error) {
 	}
 	image, err := os.ReadFile(filepath.Join(b.cfg.PXE.Dir, pxe.ISOFile))
 	if err != nil {
-		return nil, errors.New("this node cannot read " + pxe.ISOFile + ": the site's operator installs the package ipxe, or sets --ipxe-dir")
+		return nil, errors.New(
+			"this node cannot read " + pxe.ISOFile + ": the site's operator installs the package ipxe, or sets --ipxe-dir")
 	}
 	if err := pxe.PatchISO(image, services); err != nil {
 		return nil, err

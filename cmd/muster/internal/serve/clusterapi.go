@@ -31,8 +31,8 @@ type clusterAPI struct {
 	n *cluster.Node
 }
 
-// frequentElections is the number of elections within cluster.ElectionsWindow from which the status has a warning. It is
-// that of etcd's alert. A restart of each node causes one election for each at most.
+// frequentElections is the number of elections within cluster.ElectionsWindow from which the status has a warning. It
+// is that of etcd's alert. A restart of each node causes one election for each at most.
 const frequentElections = 4
 
 // Status returns the status of the cluster as this node sees it.
@@ -46,11 +46,30 @@ func (c clusterAPI) Status(ctx context.Context) (spec.ClusterStatus, error) {
 		bus = "broker"
 	}
 	out := spec.ClusterStatus{
-		Node: st.Name, Cluster: st.ClusterID, Leader: st.Leader, Term: st.Term, Epoch: st.Epoch, Schema: st.Schema,
-		Voters: st.Voters, Healthy: st.Healthy, Tolerance: st.FailureTolerance, Bus: bus, Backups: c.m.backupTargets(),
-		Warnings: st.Problems, TimeAhead: st.TimeAhead.Milliseconds(), Elections: st.Elections, Unheard: len(agents.OutOfSync(c.n.Local())),
+		Node:      st.Name,
+		Cluster:   st.ClusterID,
+		Leader:    st.Leader,
+		Term:      st.Term,
+		Epoch:     st.Epoch,
+		Schema:    st.Schema,
+		Voters:    st.Voters,
+		Healthy:   st.Healthy,
+		Tolerance: st.FailureTolerance,
+		Bus:       bus,
+		Backups:   c.m.backupTargets(),
+		Warnings:  st.Problems,
+		TimeAhead: st.TimeAhead.Milliseconds(),
+		Elections: st.Elections,
+		Unheard:   len(agents.OutOfSync(c.n.Local())),
 	}
-	out.Key = spec.ClusterKey{ID: st.Key.Active, Next: st.Key.Next, Rotating: st.Key.Rotating, Keys: st.Key.Keys, Behind: st.Key.Behind, Resealing: st.Key.Resealed}
+	out.Key = spec.ClusterKey{
+		ID:        st.Key.Active,
+		Next:      st.Key.Next,
+		Rotating:  st.Key.Rotating,
+		Keys:      st.Key.Keys,
+		Behind:    st.Key.Behind,
+		Resealing: st.Key.Resealed,
+	}
 	out.CA = spec.ClusterCA{Nodes: st.CA.Nodes, Created: timeText(st.CA.Since), Phase: st.CA.Phase, Waiting: st.CA.Waiting}
 	if c.m.cfg.Bus == "" {
 		out.CA.Bus = st.CA.Bus
@@ -64,8 +83,9 @@ func (c clusterAPI) Status(ctx context.Context) (spec.ClusterStatus, error) {
 	out.Healthy = out.Healthy && len(brokers) == 0
 	out.Warnings = append(out.Warnings, c.m.cfg.Backup.warnings(c.n.Local(), time.Now())...)
 	if c.m.cfg.Backup.exportDue(st.Key) {
-		out.Warnings = append(out.Warnings, "the cluster key "+st.Key.Active+" was not exported, so new backups cannot be restored after a loss of all nodes: "+
-			"run muster cluster key export on a node")
+		out.Warnings = append(out.Warnings,
+			"the cluster key "+st.Key.Active+" was not exported, so new backups cannot be restored after a loss of all nodes: "+
+				"run muster cluster key export on a node")
 	}
 	if w := electionWarning(st, c.m.cfg.RaftMultiplier); w != "" {
 		out.Warnings = append(out.Warnings, w)
@@ -83,7 +103,8 @@ func electionWarning(st *cluster.Status, multiplier int) string {
 	if st.Elections < max(frequentElections, st.Voters+1) {
 		return ""
 	}
-	return fmt.Sprintf("%d elections in the last %d minutes: the processors, disks or network are slower than the timeouts; relieve them, or raise --raft-multiplier on all nodes (it is %d here)",
+	return fmt.Sprintf("%d elections in the last %d minutes: the processors, disks or network are slower than the "+
+		"timeouts; relieve them, or raise --raft-multiplier on all nodes (it is %d here)",
 		st.Elections, int(cluster.ElectionsWindow.Minutes()), multiplier)
 }
 
@@ -96,9 +117,24 @@ func clusterMember(m cluster.MemberStatus) spec.ClusterMember {
 		s = "unreachable"
 	}
 	out := spec.ClusterMember{
-		Name: m.Name, Address: m.ClusterAddr, API: m.APIAddr, State: s, Voter: m.Voter, Healthy: m.Healthy, Problem: m.Error,
-		Version: m.Version, Schema: m.Schema, Applied: m.Applied, Lag: m.Lag, LastContact: m.LastContactMs, LogStore: m.LogStore,
-		SnapshotIndex: m.SnapshotIndex, SnapshotAge: m.SnapshotAge.Milliseconds(), DiskFree: m.DiskFree, DiskTotal: m.DiskTotal, Bus: m.Detail,
+		Name:          m.Name,
+		Address:       m.ClusterAddr,
+		API:           m.APIAddr,
+		State:         s,
+		Voter:         m.Voter,
+		Healthy:       m.Healthy,
+		Problem:       m.Error,
+		Version:       m.Version,
+		Schema:        m.Schema,
+		Applied:       m.Applied,
+		Lag:           m.Lag,
+		LastContact:   m.LastContactMs,
+		LogStore:      m.LogStore,
+		SnapshotIndex: m.SnapshotIndex,
+		SnapshotAge:   m.SnapshotAge.Milliseconds(),
+		DiskFree:      m.DiskFree,
+		DiskTotal:     m.DiskTotal,
+		Bus:           m.Detail,
 	}
 	out.CertExpires = timeText(m.CertExpires)
 	out.APICertExpires = timeText(m.APICertExpires)
@@ -135,7 +171,14 @@ func timeText(t time.Time) string {
 }
 
 func joinToken(t cluster.JoinToken) spec.JoinToken {
-	return spec.JoinToken{ID: t.ID, Created: timeText(t.Created), Expires: timeText(t.Expires), Revoked: timeText(t.Revoked), Uses: t.Uses, Used: t.Used}
+	return spec.JoinToken{
+		ID:      t.ID,
+		Created: timeText(t.Created),
+		Expires: timeText(t.Expires),
+		Revoked: timeText(t.Revoked),
+		Uses:    t.Uses,
+		Used:    t.Used,
+	}
 }
 
 // RevokeToken revokes a join token.
@@ -163,7 +206,8 @@ func (c clusterAPI) ResetTime(ctx context.Context) error { return c.n.ResetTime(
 // Remove removes another member. It returns Conflict for this node, which has to Leave.
 func (c clusterAPI) Remove(ctx context.Context, name string, force bool) error {
 	if name == c.n.Name() {
-		return model.Errorf(model.Conflict, "%s is the node that you asked: use muster cluster leave, or ask another node", name)
+		return model.Errorf(model.Conflict, "%s is the node that you asked: use muster cluster leave, or ask another node",
+			name)
 	}
 	return c.n.Remove(ctx, name, force)
 }
@@ -188,8 +232,8 @@ func (c config) markLeft(log *slog.Logger) {
 // errLeft stops a server whose node left the cluster. It is no failure.
 var errLeft = errors.New("left the cluster")
 
-// Join makes this server a member of another cluster. It returns Conflict if the server holds anything beyond its first start. If
-// joining fails, the server continues with its previous state.
+// Join makes this server a member of another cluster. It returns Conflict if the server holds anything beyond its first
+// start. If joining fails, the server continues with its previous state.
 func (c clusterAPI) Join(ctx context.Context, address, token string) error {
 	view, err := c.n.View(ctx)
 	if err != nil {
@@ -217,7 +261,8 @@ const joinLimit = 20 * time.Second
 
 // checkPristine returns Conflict if joining another cluster would lose data.
 func checkPristine(r state.Reader, members []cluster.Member) error {
-	const how = "; only a server that holds nothing but its first start can join another cluster: empty its data directory, and start it with --join"
+	const how = "; only a server that holds nothing but its first start can join another cluster: " +
+		"empty its data directory, and start it with --join"
 	switch {
 	case len(members) > 1:
 		return model.Errorf(model.Conflict, "this server is a member of a cluster of %d nodes%s", len(members), how)
@@ -244,8 +289,8 @@ func (c config) deletePreJoin() error {
 	return nil
 }
 
-// rejoin replaces the core, whose node is old, by one in another cluster. The previous state is moved to preJoinDir, and moved back if
-// joining fails.
+// rejoin replaces the core, whose node is old, by one in another cluster. The previous state is moved to preJoinDir,
+// and moved back if joining fails.
 func (m *server) rejoin(ctx context.Context, old *cluster.Node, boot cluster.Bootstrap) error {
 	m.mu.Lock()
 	defer m.mu.Unlock()
@@ -301,8 +346,8 @@ type enrollTokens struct{ hubs bool }
 
 func (c config) enrollTokens() enrollTokens { return enrollTokens{hubs: c.Bus == ""} }
 
-// pin returns the digest of the CA that agents accept. It is "" with an external broker, whose certificate is verified by the
-// CAs of each machine.
+// pin returns the digest of the CA that agents accept. It is "" with an external broker, whose certificate is verified
+// by the CAs of each machine.
 func (e enrollTokens) pin(r state.Reader) string {
 	if !e.hubs {
 		return ""
@@ -311,7 +356,9 @@ func (e enrollTokens) pin(r state.Reader) string {
 }
 
 // CreateEnrollToken creates a token for an environment. The errors are those of orchestrate.CreateEnrollToken.
-func (e enrollTokens) CreateEnrollToken(tx *state.Tx, orgID, envID string, uses int, expires time.Time) (id, text string, err error) {
+func (e enrollTokens) CreateEnrollToken(
+	tx *state.Tx, orgID, envID string, uses int, expires time.Time,
+) (id, text string, err error) {
 	org, err := lookup.OrganizationByID(tx, orgID)
 	if err != nil {
 		return "", "", err
@@ -329,10 +376,17 @@ func (e enrollTokens) CreateEnrollToken(tx *state.Tx, orgID, envID string, uses 
 		return "", "", err
 	}
 	t := wire.EnrollToken{
-		ID: hex.EncodeToString(raw[ed25519.SeedSize:]), Seed: raw[:ed25519.SeedSize], CA: e.pin(tx),
-		Key: keys.Public.Signing, Generation: keys.Public.Generation, OrgID: orgID, Organization: org.Name, Environment: env.Name,
+		ID:           hex.EncodeToString(raw[ed25519.SeedSize:]),
+		Seed:         raw[:ed25519.SeedSize],
+		CA:           e.pin(tx),
+		Key:          keys.Public.Signing,
+		Generation:   keys.Public.Generation,
+		OrgID:        orgID,
+		Organization: org.Name,
+		Environment:  env.Name,
 	}
-	if _, err := orchestrate.CreateEnrollToken(tx, envID, t.ID, t.PrivateKey().Public().(ed25519.PublicKey), uses, expires, tx.Actor()); err != nil {
+	if _, err := orchestrate.CreateEnrollToken(tx, envID, t.ID, t.PrivateKey().Public().(ed25519.PublicKey),
+		uses, expires, tx.Actor()); err != nil {
 		return "", "", err
 	}
 	return t.ID, t.String(), nil
@@ -348,7 +402,14 @@ func (e enrollTokens) MachineToken(r state.Reader, i *model.InstanceRow) (string
 	if err != nil {
 		return "", err
 	}
-	t := wire.EnrollToken{ID: id, Seed: seed, CA: e.pin(r), Key: keys.Public.Signing, Generation: keys.Public.Generation, OrgID: i.OrgID}
+	t := wire.EnrollToken{
+		ID:         id,
+		Seed:       seed,
+		CA:         e.pin(r),
+		Key:        keys.Public.Signing,
+		Generation: keys.Public.Generation,
+		OrgID:      i.OrgID,
+	}
 	if doc, err := document.Instance(r, i.OrgID, i.HostID); err == nil {
 		t.Organization = doc.Organization
 		t.Environment = doc.Environment

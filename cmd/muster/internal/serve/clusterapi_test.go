@@ -17,7 +17,9 @@ import (
 func TestStatusWarnsOfTimeAheadUntilItIsReset(t *testing.T) {
 	t.Parallel()
 	const month = 30 * day
-	nodes := clustertest.New(t, 1, clustertest.WithConfig(func(_ int, c *cluster.Config) { c.Tables = orchestrate.Tables() }))
+	nodes := clustertest.New(t, 1, clustertest.WithConfig(func(_ int, c *cluster.Config) {
+		c.Tables = orchestrate.Tables()
+	}))
 	nodes.MoveClock(0, month)
 	poll.Until(t, "the cluster key", func() bool { return state.ClusterKeysOf(nodes.Node(0).Local()).Active != "" })
 	var owner model.Owner
@@ -27,7 +29,8 @@ func TestStatusWarnsOfTimeAheadUntilItIsReset(t *testing.T) {
 			return err
 		}
 		owner = lookup.OwnerOfOrganizationID(org.ID)
-		_, err = orchestrate.CreateSetting(tx, owner, model.Setting{Key: "encrypted", Value: []byte("7")}, orchestrate.Trigger{})
+		_, err = orchestrate.CreateSetting(tx, owner,
+			model.Setting{Key: "encrypted", Value: []byte("7")}, orchestrate.Trigger{})
 		return err
 	})
 	if err != nil {
@@ -38,7 +41,8 @@ func TestStatusWarnsOfTimeAheadUntilItIsReset(t *testing.T) {
 	nodes.Restart(0)
 	c := clusterAPI{&server{}, nodes.Leader()}
 	st, err := c.Status(t.Context())
-	if err != nil || st.Healthy || st.TimeAhead < (month-day).Milliseconds() || !strings.Contains(strings.Join(st.Warnings, ""), "muster cluster reset-time") {
+	if err != nil || st.Healthy || st.TimeAhead < (month-day).Milliseconds() ||
+		!strings.Contains(strings.Join(st.Warnings, ""), "muster cluster reset-time") {
 		t.Errorf("the status is %+v, %v", st, err)
 	}
 	if err := c.ResetTime(t.Context()); err != nil {
@@ -54,7 +58,8 @@ func TestStatusWarnsOfTimeAheadUntilItIsReset(t *testing.T) {
 	if err != nil {
 		t.Fatal(err)
 	}
-	if s, err := lookup.GetSetting(view, owner, "encrypted", lookup.Show{}); err != nil || string(s.Value) != "7" || time.Until(view.Now()) > time.Minute {
+	if s, err := lookup.GetSetting(view, owner, "encrypted", lookup.Show{}); err != nil ||
+		string(s.Value) != "7" || time.Until(view.Now()) > time.Minute {
 		t.Errorf("at %s the setting is %+v, %v", view.Now(), s, err)
 	}
 }

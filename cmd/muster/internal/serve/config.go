@@ -100,26 +100,45 @@ func (c *config) define(s *settings) {
 	s.address(&c.HTTP, "http", ":8000", "address of the REST API")
 	s.address(&c.Cluster, "cluster", ":8001", "address of the port between nodes (mutual TLS)")
 	s.address(&c.Gossip, "gossip", ":8002", "address of the gossip between nodes (TCP and UDP, encrypted)")
-	s.address(&c.BusListen, "bus-listen", ":5671", "address at which agents reach this node's embedded hub (AMQP over TLS)")
+	s.address(&c.BusListen, "bus-listen", ":5671",
+		"address at which agents reach this node's embedded hub (AMQP over TLS)")
 	s.StringVar(&c.AdminListen, "admin-listen", "", adminListenHelp)
 	s.check(c.checkAdminListen)
-	s.StringVar(&c.Bus, "bus", "", "use this broker in place of the embedded hubs: amqp://user@host:5672/vhost or amqps://...")
+	s.StringVar(&c.Bus, "bus", "",
+		"use this broker in place of the embedded hubs: amqp://user@host:5672/vhost or amqps://...")
 	s.StringVar(&c.BusPassword, "bus-password-file", "", "`file` with the password for --bus")
-	s.StringVar(&c.Advertise, "advertise", "", "host name, or address, under which other nodes reach this one; a name also holds when addresses change (default: found by looking at the interfaces)")
-	s.IntVar(&c.BootstrapExpect, "bootstrap-expect", 0, "wait for this many nodes, then form a new cluster (with --join and --token-file)")
-	s.StringVar(&c.Join, "join", "", "join the cluster with a member at this cluster address (several separated by commas); a member finds the others there if all have new addresses")
-	s.StringVar(&c.TokenFile, "token-file", "", "`file` with the join token that muster cluster token create printed on a member; with --bootstrap-expect, the secret")
-	s.StringVar(&c.RaftStore, "raft-store", "", "storage of the Raft log: wal or boltdb (default: wal for a new data directory, else the one that it has)")
-	s.number(&c.RaftMultiplier, "raft-multiplier", cluster.DefaultMultiplier, 1, 10, "multiplies the timeouts between nodes: lower values notice a dead machine sooner, but elect needlessly while processors are busy; higher ones are for slow networks; set the same on all nodes")
-	s.number(&c.RaftSnapshotMiB, "raft-snapshot-mib", 128, 1, 4096, "growth of the Raft log in MiB after which a snapshot replaces it: lower values take less space and shorten a start, but write more")
-	s.duration(&c.SnapshotEvery, "snapshot-every", time.Hour, 0, 0, "interval of snapshots of the cluster to this node's disk; 0 disables them")
-	s.number(&c.SnapshotKeep, "snapshot-keep", 24, 1, 0, "how many snapshots to keep; the newest that is a single file stays besides them")
-	s.duration(&c.SnapshotAge, "snapshot-age", 0, 0, 0, "delete snapshots older than this, except the newest; 0 is no limit")
-	s.StringVar(&c.SnapshotDir, "snapshot-dir", "", "directory of the snapshots, which contain secrets (default: snapshots in the data directory)")
-	s.duration(&c.CertificateLife, "certificate-life", 365*day, day, 5*365*day, "how long a node's certificate is valid; it is renewed when a third is left, and a node that was away until its end must join again (24h to 43800h)")
-	s.duration(&c.GossipKeyLife, "gossip-key-life", 30*day, time.Hour, 365*day, "how long a gossip key is used before it is replaced (1h to 8760h)")
-	s.StringVar(&c.LogLevel, "log-level", "info", "debug, info, warn or error; SIGHUP reads it again from the configuration file")
-	s.StringVar(&c.Pprof, "pprof", "", "serve pprof profiles without a login at this loopback address, such as 127.0.0.1:6060")
+	s.StringVar(&c.Advertise, "advertise", "", "host name, or address, under which other nodes reach this one; "+
+		"a name also holds when addresses change (default: found by looking at the interfaces)")
+	s.IntVar(&c.BootstrapExpect, "bootstrap-expect", 0,
+		"wait for this many nodes, then form a new cluster (with --join and --token-file)")
+	s.StringVar(&c.Join, "join", "", "join the cluster with a member at this cluster address (several separated by "+
+		"commas); a member finds the others there if all have new addresses")
+	s.StringVar(&c.TokenFile, "token-file", "", "`file` with the join token that muster cluster token create printed "+
+		"on a member; with --bootstrap-expect, the secret")
+	s.StringVar(&c.RaftStore, "raft-store", "",
+		"storage of the Raft log: wal or boltdb (default: wal for a new data directory, else the one that it has)")
+	s.number(&c.RaftMultiplier, "raft-multiplier", cluster.DefaultMultiplier, 1, 10,
+		"multiplies the timeouts between nodes: lower values notice a dead machine sooner, but elect needlessly while "+
+			"processors are busy; higher ones are for slow networks; set the same on all nodes")
+	s.number(&c.RaftSnapshotMiB, "raft-snapshot-mib", 128, 1, 4096, "growth of the Raft log in MiB after which a "+
+		"snapshot replaces it: lower values take less space and shorten a start, but write more")
+	s.duration(&c.SnapshotEvery, "snapshot-every", time.Hour, 0, 0,
+		"interval of snapshots of the cluster to this node's disk; 0 disables them")
+	s.number(&c.SnapshotKeep, "snapshot-keep", 24, 1, 0,
+		"how many snapshots to keep; the newest that is a single file stays besides them")
+	s.duration(&c.SnapshotAge, "snapshot-age", 0, 0, 0,
+		"delete snapshots older than this, except the newest; 0 is no limit")
+	s.StringVar(&c.SnapshotDir, "snapshot-dir", "",
+		"directory of the snapshots, which contain secrets (default: snapshots in the data directory)")
+	s.duration(&c.CertificateLife, "certificate-life", 365*day, day, 5*365*day,
+		"how long a node's certificate is valid; it is renewed when a third is left, and a node that was away until its "+
+			"end must join again (24h to 43800h)")
+	s.duration(&c.GossipKeyLife, "gossip-key-life", 30*day, time.Hour, 365*day,
+		"how long a gossip key is used before it is replaced (1h to 8760h)")
+	s.StringVar(&c.LogLevel, "log-level", "info",
+		"debug, info, warn or error; SIGHUP reads it again from the configuration file")
+	s.StringVar(&c.Pprof, "pprof", "",
+		"serve pprof profiles without a login at this loopback address, such as 127.0.0.1:6060")
 	c.defineWeb(s)
 	c.defineDuties(s)
 	c.Connections.define(s)
@@ -132,53 +151,89 @@ func (c *config) define(s *settings) {
 
 // defineWeb defines the settings of the REST API and of logins.
 func (c *config) defineWeb(s *settings) {
-	s.duration(&c.Drain, "drain", 3*time.Second, 0, time.Minute, "how long a stopping node keeps serving while load balancers remove it; a cluster of one does not wait")
-	s.StringVar(&c.PublicURL, "public-url", "", "root of the API as clients reach it, like https://muster.example.org/api, for one-time addresses of files and for install.sh (default: as the request says)")
-	s.StringVar(&c.PublicBusURL, "public-bus-url", "", "addresses of the bus as new agents reach it, like amqps://muster.example.org:5671, separated by commas (default: the hubs of all nodes, or --bus)")
+	s.duration(&c.Drain, "drain", 3*time.Second, 0, time.Minute,
+		"how long a stopping node keeps serving while load balancers remove it; a cluster of one does not wait")
+	s.StringVar(&c.PublicURL, "public-url", "", "root of the API as clients reach it, "+
+		"like https://muster.example.org/api, for one-time addresses of files and for install.sh (default: "+
+		"as the request says)")
+	s.StringVar(&c.PublicBusURL, "public-bus-url", "", "addresses of the bus as new agents reach it, "+
+		"like amqps://muster.example.org:5671, separated by commas (default: the hubs of all nodes, or --bus)")
 	s.check(c.checkPublicBus)
 	s.StringVar(&c.PublicStreamURL, "public-stream-url", "", publicStreamHelp)
-	s.check(func() error { _, err := c.streamAddresses(); return err })
+	s.check(func() error {
+		_, err := c.streamAddresses()
+		return err
+	})
 	s.StringVar(&c.UIDir, "ui-dir", "", uiDirHelp)
 	s.StringVar(&c.AgentPackages, "agent-packages", agentPackagesDir, agentPackagesHelp)
-	s.StringVar(&c.HTTPCert, "http-cert", "", "`file` with the certificate chain (PEM) of the REST API, which then speaks HTTPS; read again when it changes")
+	s.StringVar(&c.HTTPCert, "http-cert", "",
+		"`file` with the certificate chain (PEM) of the REST API, which then speaks HTTPS; read again when it changes")
 	s.StringVar(&c.HTTPKey, "http-key", "", "`file` with the key of --http-cert (PEM)")
-	s.StringVar(&c.Origins, "cors-origins", "", "origins that may use the REST API in a browser (CORS), like https://console.example.org, separated by commas (default: none)")
-	s.StringVar(&c.TrustedProxies, "trusted-proxies", "", "load balancers whose X-Forwarded-For is trusted: addresses and networks separated by commas")
+	s.StringVar(&c.Origins, "cors-origins", "", "origins that may use the REST API in a browser (CORS), "+
+		"like https://console.example.org, separated by commas (default: none)")
+	s.StringVar(&c.TrustedProxies, "trusted-proxies", "",
+		"load balancers whose X-Forwarded-For is trusted: addresses and networks separated by commas")
 	s.BoolVar(&c.ProxyProtocol, "proxy-protocol", false, "accept the PROXY protocol at --http from the trusted proxies")
-	s.StringVar(&c.AdminPasswordFile, "admin-password-file", "", "`file` with the password that the first administrator of a new cluster gets; an existing cluster ignores it (default: a random one, written to admin-password in the data directory)")
+	s.StringVar(&c.AdminPasswordFile, "admin-password-file", "", "`file` with the password that the first "+
+		"administrator of a new cluster gets; an existing cluster ignores it (default: "+
+		"a random one, written to admin-password in the data directory)")
 	s.check(c.checkAdminPassword)
-	s.BoolVar(&c.OpenRegistration, "open-registration", false, "let anybody register an account; it is usable once its mail address is confirmed")
-	s.StringVar(&c.SMTP, "smtp", "", "mail server for confirmations and notification channels: smtp://[USER@]HOST:587, or smtps://[USER@]HOST:465 for TLS from the start; without it the log contains the tokens of registrations")
+	s.BoolVar(&c.OpenRegistration, "open-registration", false,
+		"let anybody register an account; it is usable once its mail address is confirmed")
+	s.StringVar(&c.SMTP, "smtp", "", "mail server for confirmations and notification channels: smtp://[USER@]HOST:587, "+
+		"or smtps://[USER@]HOST:465 for TLS from the start; without it the log contains the tokens of registrations")
 	s.StringVar(&c.SMTPFrom, "smtp-from", "", "sender of the mails")
 	s.StringVar(&c.SMTPPasswordFile, "smtp-password-file", "", "`file` with the password for --smtp")
-	s.StringVar(&c.OIDC.Issuer, "oidc-issuer", "", "OpenID provider at which people can log in, as it names itself: https://login.example.org; needs --public-url")
+	s.StringVar(&c.OIDC.Issuer, "oidc-issuer", "",
+		"OpenID provider at which people can log in, as it names itself: https://login.example.org; needs --public-url")
 	s.StringVar(&c.OIDC.ClientID, "oidc-client-id", "muster", "id of this server at the OpenID provider")
-	s.StringVar(&c.OIDC.SecretFile, "oidc-client-secret-file", "", "`file` with the secret that the OpenID provider gave this server")
-	s.StringVar(&c.OIDC.Scopes, "oidc-scopes", "profile,email", "scopes to request from the OpenID provider, besides openid")
-	s.BoolVar(&c.OIDC.Register, "oidc-register", false, "create an account without rights for users of the OpenID provider who have none")
+	s.StringVar(&c.OIDC.SecretFile, "oidc-client-secret-file", "",
+		"`file` with the secret that the OpenID provider gave this server")
+	s.StringVar(&c.OIDC.Scopes, "oidc-scopes", "profile,email",
+		"scopes to request from the OpenID provider, besides openid")
+	s.BoolVar(&c.OIDC.Register, "oidc-register", false,
+		"create an account without rights for users of the OpenID provider who have none")
 }
 
 // defineDuties defines the settings of the leader's duties.
 func (c *config) defineDuties(s *settings) {
 	s.BoolVar(&c.RemoveDead, "autopilot-cleanup", true, "remove dead members while enough voters remain")
-	s.duration(&c.Autopilot.DeadAfter, "autopilot-dead-after", 10*time.Minute, time.Millisecond, 0, "a member that is unreachable for this long is dead")
-	s.duration(&c.Autopilot.LastContact, "autopilot-last-contact", time.Second, time.Millisecond, 0, "a member without contact to the leader for this long is unhealthy")
-	s.duration(&c.Autopilot.Stabilization, "autopilot-stabilization", 3*time.Second, time.Millisecond, 0, "a new member becomes a voter after being healthy for this long")
-	s.number(&c.Autopilot.MinQuorum, "autopilot-min-quorum", 3, 1, 0, "keep dead members if fewer voters than this would remain")
+	s.duration(&c.Autopilot.DeadAfter, "autopilot-dead-after", 10*time.Minute, time.Millisecond,
+		0, "a member that is unreachable for this long is dead")
+	s.duration(&c.Autopilot.LastContact, "autopilot-last-contact", time.Second, time.Millisecond, 0,
+		"a member without contact to the leader for this long is unhealthy")
+	s.duration(&c.Autopilot.Stabilization, "autopilot-stabilization", 3*time.Second, time.Millisecond,
+		0, "a new member becomes a voter after being healthy for this long")
+	s.number(&c.Autopilot.MinQuorum, "autopilot-min-quorum", 3, 1, 0,
+		"keep dead members if fewer voters than this would remain")
 	documents := inventory.DefaultRetention()
-	s.duration(&c.Documents.Age, "document-age", documents.Age, time.Hour, 0, "how long a version of an inventory document is kept after it was replaced (1h or more)")
-	s.number(&c.Documents.Versions, "document-versions", documents.Versions, 1, 200, "how many versions of each inventory document are kept (1 to 200)")
+	s.duration(&c.Documents.Age, "document-age", documents.Age, time.Hour, 0,
+		"how long a version of an inventory document is kept after it was replaced (1h or more)")
+	s.number(&c.Documents.Versions, "document-versions", documents.Versions, 1, 200,
+		"how many versions of each inventory document are kept (1 to 200)")
 	s.duration(&c.AuditAge, "audit-age", 400*day, day, 0, "how long audit records are kept (24h or more)")
-	s.number(&c.AuditMiB, "audit-mib", 8, 1, 1024, "maximum size of each organization's audit log, compressed, in MiB of memory on every node (1 to 1024)")
-	s.number(&c.RecordingMiB, "recording-mib", 1024, 1, 0, "disk space on this node for each organization's recordings of sessions, in MiB; when it is used up, the organization gets no sessions here")
-	s.StringVar(&c.WebhookAllow, "webhook-allow", "", "private networks that webhooks may call, like 10.1.0.0/16,192.168.7.20 (default: none, public addresses only)")
-	s.duration(&c.Changes.Expiry, "change-expiry", 7*day, time.Minute, 0, "how long a change waits for a disconnected agent before it fails (1m or more)")
-	s.duration(&c.Changes.Age, "change-age", 90*day, day, 0, "how long processed changes are kept (24h or more); the last 20 of each host are always kept")
+	s.number(&c.AuditMiB, "audit-mib", 8, 1, 1024,
+		"maximum size of each organization's audit log, compressed, in MiB of memory on every node (1 to 1024)")
+	s.number(&c.RecordingMiB, "recording-mib", 1024, 1, 0, "disk space on this node for each organization's recordings "+
+		"of sessions, in MiB; when it is used up, the organization gets no sessions here")
+	s.StringVar(&c.WebhookAllow, "webhook-allow", "",
+		"private networks that webhooks may call, like 10.1.0.0/16,192.168.7.20 (default: none, public addresses only)")
+	s.duration(&c.Changes.Expiry, "change-expiry", 7*day, time.Minute, 0,
+		"how long a change waits for a disconnected agent before it fails (1m or more)")
+	s.duration(&c.Changes.Age, "change-age", 90*day, day, 0,
+		"how long processed changes are kept (24h or more); the last 20 of each host are always kept")
 	s.number(&c.Changes.Max, "change-most", 1000, 20, 0, "how many processed changes are kept per host (20 or more)")
-	s.check(func() error { _, err := c.webhookNetworks(); return err })
-	s.StringVar(&c.DriverDir, "driver-dir", "", "directory of programs that are drivers of platforms, the same on all nodes; the file NAME has the class program.NAME")
+	s.check(func() error {
+		_, err := c.webhookNetworks()
+		return err
+	})
+	s.StringVar(&c.DriverDir, "driver-dir", "", "directory of programs that are drivers of platforms, "+
+		"the same on all nodes; the file NAME has the class program.NAME")
 	s.StringVar(&c.PlatformAllow, "platform-allow", "", platformAllowHelp)
-	s.check(func() error { _, err := c.platformReach(""); return err })
+	s.check(func() error {
+		_, err := c.platformReach("")
+		return err
+	})
 }
 
 // nodeName matches the names of nodes. The cluster package has the same rule.
@@ -191,13 +246,15 @@ func (c *config) checkNode() error {
 	var errs []error
 	wrong := func(format string, args ...any) { errs = append(errs, fmt.Errorf(format, args...)) }
 	if !nodeName().MatchString(c.Name) {
-		wrong("--name %q: give 1 to 63 lower-case letters, digits, dots and dashes, with a letter or digit at both ends", c.Name)
+		wrong("--name %q: give 1 to 63 lower-case letters, digits, dots and dashes, with a letter or digit at both ends",
+			c.Name)
 	}
 	if c.Data == "" {
 		wrong("--data is empty: name the directory of this node's state")
 	}
 	if c.Pprof != "" && (!isAddress(c.Pprof) || !isLoopback(c.Pprof)) {
-		wrong("--pprof %q: give an address of the loopback, like 127.0.0.1:6060, as profiles are served without a login", c.Pprof)
+		wrong("--pprof %q: give an address of the loopback, like 127.0.0.1:6060, as profiles are served without a login",
+			c.Pprof)
 	}
 	if c.RaftStore != "" && c.RaftStore != storage.WAL && c.RaftStore != storage.Bolt {
 		wrong("--raft-store %q: give %s or %s", c.RaftStore, storage.WAL, storage.Bolt)
@@ -205,10 +262,13 @@ func (c *config) checkNode() error {
 	if n := c.BootstrapExpect; n != 0 && (n < 0 || n > 7 || n%2 == 0) {
 		wrong("--bootstrap-expect %d: give 1, 3, 5 or 7 (an even number survives the loss of no more nodes than one less)", n)
 	}
-	if ip, err := netip.ParseAddr(c.Advertise); err == nil && (ip.IsUnspecified() || ip.IsMulticast() || ip == netip.AddrFrom4([4]byte{255, 255, 255, 255})) {
-		wrong("--advertise %s: other nodes cannot reach that address; give a host name or an address of this machine, like n1.example.org or 10.0.0.1", c.Advertise)
+	if ip, err := netip.ParseAddr(c.Advertise); err == nil &&
+		(ip.IsUnspecified() || ip.IsMulticast() || ip == netip.AddrFrom4([4]byte{255, 255, 255, 255})) {
+		wrong("--advertise %s: other nodes cannot reach that address; give a host name or an address of this machine, "+
+			"like n1.example.org or 10.0.0.1", c.Advertise)
 	} else if err != nil && c.Advertise != "" && !hostName().MatchString(c.Advertise) {
-		wrong("--advertise %q: give a host name or an address without port and brackets, like n1.example.org, 10.0.0.1 or fd00::1; the ports are those of --cluster, --gossip and --http", c.Advertise)
+		wrong("--advertise %q: give a host name or an address without port and brackets, like n1.example.org, "+
+			"10.0.0.1 or fd00::1; the ports are those of --cluster, --gossip and --http", c.Advertise)
 	}
 	for _, addr := range list(c.Join) {
 		if err := cluster.CheckAddress(addr); err != nil {
@@ -216,11 +276,13 @@ func (c *config) checkNode() error {
 		}
 	}
 	if c.BootstrapExpect > 1 && (c.Join == "" || c.TokenFile == "") {
-		wrong("--bootstrap-expect needs --join with the cluster addresses of the nodes, and --token-file with a secret that is the same on all of them")
+		wrong("--bootstrap-expect needs --join with the cluster addresses of the nodes, and --token-file with a secret " +
+			"that is the same on all of them")
 	} else if c.Join != "" && c.TokenFile == "" && !c.isMember() {
 		wrong("--join needs --token-file with the token that `muster cluster token` prints on a member")
 	}
-	if u, err := url.Parse(c.Bus); c.Bus != "" && (err != nil || (u.Scheme != "amqp" && u.Scheme != "amqps") || u.Host == "") {
+	if u, err := url.Parse(c.Bus); c.Bus != "" &&
+		(err != nil || (u.Scheme != "amqp" && u.Scheme != "amqps") || u.Host == "") {
 		wrong("--bus is not a broker's address like amqp://user@host:5672/ or amqps://host:5671/")
 	}
 	return errors.Join(errs...)
@@ -230,7 +292,8 @@ func (c *config) checkWeb() error {
 	var errs []error
 	wrong := func(format string, args ...any) { errs = append(errs, fmt.Errorf(format, args...)) }
 	for _, origin := range list(c.Origins) {
-		if u, err := url.Parse(origin); err != nil || !isRoot(origin) || origin != u.Scheme+"://"+u.Host || strings.Contains(u.Host, "*") {
+		if u, err := url.Parse(origin); err != nil || !isRoot(origin) ||
+			origin != u.Scheme+"://"+u.Host || strings.Contains(u.Host, "*") {
 			wrong("--cors-origins %q: give a scheme and a host each, like https://console.example.org", origin)
 		}
 	}
@@ -238,7 +301,8 @@ func (c *config) checkWeb() error {
 		wrong("--http-cert and --http-key go together: give both, or none for plain HTTP")
 	}
 	if c.PublicURL != "" && !isRoot(c.PublicURL) {
-		wrong("--public-url %q: give the root of the API as clients reach it, like https://muster.example.org/api", c.PublicURL)
+		wrong("--public-url %q: give the root of the API as clients reach it, like https://muster.example.org/api",
+			c.PublicURL)
 	}
 	proxies, err := auth.ParseProxies(strings.Split(c.TrustedProxies, ","))
 	if err != nil {
@@ -255,7 +319,8 @@ func (c *config) checkLogin() error {
 	if c.SMTP != "" {
 		u, err := url.Parse(c.SMTP)
 		if err != nil || (u.Scheme != "smtp" && u.Scheme != "smtps") || u.Hostname() == "" || u.Port() == "" {
-			wrong("--smtp is not a mail server's address like smtp://user@mail.example.org:587, or smtps://user@mail.example.org:465 for TLS from the start")
+			wrong("--smtp is not a mail server's address like smtp://user@mail.example.org:587, " +
+				"or smtps://user@mail.example.org:465 for TLS from the start")
 		} else if _, has := u.User.Password(); has {
 			wrong("--smtp holds a password: give it in a file, by --smtp-password-file")
 		} else if u.User.Username() != "" && c.SMTPPasswordFile == "" {

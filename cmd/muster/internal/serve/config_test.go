@@ -33,8 +33,10 @@ func loaded(t *testing.T, file string, args ...string) (config, error) {
 // openTestServer opens a node on free local ports until the test ends.
 func openTestServer(t *testing.T, args ...string) *server {
 	t.Helper()
-	c, err := loaded(t, "", append([]string{"--name", "n1", "--data", t.TempDir(), "--http", "127.0.0.1:0", "--cluster", "127.0.0.1:0", "--gossip", "127.0.0.1:0",
-		"--bus-listen", "127.0.0.1:0", "--advertise", "127.0.0.1", "--drain", "0s"}, args...)...)
+	c, err := loaded(t, "", append([]string{
+		"--name", "n1", "--data", t.TempDir(), "--http", "127.0.0.1:0", "--cluster", "127.0.0.1:0", "--gossip", "127.0.0.1:0",
+		"--bus-listen", "127.0.0.1:0", "--advertise", "127.0.0.1", "--drain", "0s",
+	}, args...)...)
 	if err != nil {
 		t.Fatal(err)
 	}
@@ -78,9 +80,15 @@ func TestFlagsOverEnvironmentOverFileOverDefaults(t *testing.T) {
 
 func TestPublicURL(t *testing.T) {
 	for text, ok := range map[string]bool{
-		"https://muster.example.org/api": true, "http://h:8000/api/": true, "muster.example.org": false, "ftp://h/api": false, "https://u:p@h/api": false, "https://h/api?x": false,
+		"https://muster.example.org/api": true,
+		"http://h:8000/api/":             true,
+		"muster.example.org":             false,
+		"ftp://h/api":                    false,
+		"https://u:p@h/api":              false,
+		"https://h/api?x":                false,
 	} {
-		if c, err := loaded(t, "name: n1\ndrain: 4s\npublic-url: '"+text+"'\n"); (err == nil) != ok || (err == nil && (c.PublicURL != text || c.Drain != 4*time.Second)) {
+		if c, err := loaded(t, "name: n1\ndrain: 4s\npublic-url: '"+text+"'\n"); (err == nil) != ok ||
+			(err == nil && (c.PublicURL != text || c.Drain != 4*time.Second)) {
 			t.Errorf("%s: %v", text, err)
 		}
 	}
@@ -92,42 +100,93 @@ func TestInvalidConfiguration(t *testing.T) {
 		args []string
 		want []string
 	}{
-		"unknown key":              {file: "name: n1\nhtpt: ':1'\n", want: []string{`there is no setting "htpt"`, "line 2", "names of the flags"}},
-		"a second document":        {file: "name: n1\n---\njoin: a:1\n", want: []string{"line 3", "second document"}},
-		"no YAML":                  {file: "name: [n1\n", want: []string{"muster.yaml", "line 1"}},
-		"a word for a number":      {file: "bootstrap-expect: many\n", want: []string{"line 1", "many"}},
-		"no address":               {args: []string{"--http", "8000"}, want: []string{"--http", `"8000"`, ":8000"}},
-		"no such port":             {args: []string{"--gossip", ":70000"}, want: []string{"--gossip", "70000"}},
-		"a name with blanks":       {args: []string{"--name", "node 1"}, want: []string{"--name", "node 1", "lower-case"}},
-		"a name in capitals":       {args: []string{"--name", "N1"}, want: []string{"--name", "N1", "lower-case"}},
-		"no data":                  {args: []string{"--data", ""}, want: []string{"--data is empty"}},
-		"an even number":           {args: []string{"--bootstrap-expect", "2"}, want: []string{"1, 3, 5 or 7"}},
-		"four":                     {args: []string{"--bootstrap-expect", "4"}, want: []string{"1, 3, 5 or 7"}},
-		"expecting whom":           {args: []string{"--bootstrap-expect", "3"}, want: []string{"--bootstrap-expect needs --join", "--token-file"}},
-		"expecting by what":        {args: []string{"--bootstrap-expect", "3", "--join", "a:1,b:1"}, want: []string{"--token-file with a secret"}},
-		"join without token":       {args: []string{"--join", "a:1"}, want: []string{"--join needs --token-file", "muster cluster token"}},
-		"join where":               {args: []string{"--join", "a", "--token-file", "f"}, want: []string{`--join "a"`, "n1.example.org:8001"}},
-		"join one of two where":    {args: []string{"--join", "a:1,b", "--token-file", "f"}, want: []string{`--join "b"`}},
-		"join at a port only":      {args: []string{"--join", ":8001", "--token-file", "f"}, want: []string{`--join ":8001" names no machine`}},
-		"join at every address":    {args: []string{"--join", "0.0.0.0:8001", "--token-file", "f"}, want: []string{"names no machine"}},
-		"join at port 0":           {args: []string{"--join", "n1:0", "--token-file", "f"}, want: []string{"no port from 1 to 65535"}},
-		"every address advertised": {args: []string{"--advertise", "0.0.0.0"}, want: []string{"--advertise 0.0.0.0", "cannot reach"}},
-		"every address of IPv6":    {args: []string{"--advertise", "::"}, want: []string{"--advertise ::", "cannot reach"}},
-		"a multicast address":      {args: []string{"--advertise", "224.0.0.1"}, want: []string{"--advertise 224.0.0.1", "cannot reach"}},
-		"the broadcast address":    {args: []string{"--advertise", "255.255.255.255"}, want: []string{"--advertise 255.255.255.255", "cannot reach"}},
-		"brackets advertised":      {args: []string{"--advertise", "[::1]"}, want: []string{`--advertise "[::1]"`, "without port and brackets"}},
-		"a port advertised":        {args: []string{"--advertise", "10.0.0.1:8001"}, want: []string{"without port", "--cluster"}},
-		"a URL advertised":         {args: []string{"--advertise", "http://n1"}, want: []string{"host name or an address"}},
-		"half an address":          {args: []string{"--advertise", "10.0.0"}, want: []string{"host name or an address"}},
-		"an address without port":  {args: []string{"--cluster", "[::1]"}, want: []string{`--cluster "[::1]"`, "[::1]:8000"}},
-		"no broker":                {args: []string{"--bus", "http://x"}, want: []string{"--bus is not a broker's address"}},
-		"a certificate of an hour": {args: []string{"--certificate-life", "1h"}, want: []string{"--certificate-life 1h0m0s", "24h to 43800h"}},
-		"a gossip key for ever":    {file: "gossip-key-life: 100000h\n", want: []string{"--gossip-key-life 100000h0m0s", "1h to 8760h"}},
-		"a multiplier of 0":        {args: []string{"--raft-multiplier", "0"}, want: []string{"--raft-multiplier 0", "1 to 10"}},
-		"a large multiplier":       {file: "raft-multiplier: 11\n", want: []string{"--raft-multiplier 11", "1 to 10"}},
-		"no such log store":        {args: []string{"--raft-store", "lmdb"}, want: []string{`--raft-store "lmdb"`, "wal or boltdb"}},
-		"a mapping for a value":    {file: "raft: {store: wal}\n", want: []string{"line 1", `one value for "raft"`}},
-		"two faults":               {args: []string{"--bus", "x", "--name", "-"}, want: []string{"--bus", "--name"}},
+		"unknown key": {
+			file: "name: n1\nhtpt: ':1'\n",
+			want: []string{`there is no setting "htpt"`, "line 2", "names of the flags"},
+		},
+		"a second document":   {file: "name: n1\n---\njoin: a:1\n", want: []string{"line 3", "second document"}},
+		"no YAML":             {file: "name: [n1\n", want: []string{"muster.yaml", "line 1"}},
+		"a word for a number": {file: "bootstrap-expect: many\n", want: []string{"line 1", "many"}},
+		"no address":          {args: []string{"--http", "8000"}, want: []string{"--http", `"8000"`, ":8000"}},
+		"no such port":        {args: []string{"--gossip", ":70000"}, want: []string{"--gossip", "70000"}},
+		"a name with blanks":  {args: []string{"--name", "node 1"}, want: []string{"--name", "node 1", "lower-case"}},
+		"a name in capitals":  {args: []string{"--name", "N1"}, want: []string{"--name", "N1", "lower-case"}},
+		"no data":             {args: []string{"--data", ""}, want: []string{"--data is empty"}},
+		"an even number":      {args: []string{"--bootstrap-expect", "2"}, want: []string{"1, 3, 5 or 7"}},
+		"four":                {args: []string{"--bootstrap-expect", "4"}, want: []string{"1, 3, 5 or 7"}},
+		"expecting whom": {
+			args: []string{"--bootstrap-expect", "3"},
+			want: []string{"--bootstrap-expect needs --join", "--token-file"},
+		},
+		"expecting by what": {
+			args: []string{"--bootstrap-expect", "3", "--join", "a:1,b:1"},
+			want: []string{"--token-file with a secret"},
+		},
+		"join without token": {
+			args: []string{"--join", "a:1"},
+			want: []string{"--join needs --token-file", "muster cluster token"},
+		},
+		"join where": {
+			args: []string{"--join", "a", "--token-file", "f"},
+			want: []string{`--join "a"`, "n1.example.org:8001"},
+		},
+		"join one of two where": {args: []string{"--join", "a:1,b", "--token-file", "f"}, want: []string{`--join "b"`}},
+		"join at a port only": {
+			args: []string{"--join", ":8001", "--token-file", "f"},
+			want: []string{`--join ":8001" names no machine`},
+		},
+		"join at every address": {
+			args: []string{"--join", "0.0.0.0:8001", "--token-file", "f"},
+			want: []string{"names no machine"},
+		},
+		"join at port 0": {
+			args: []string{"--join", "n1:0", "--token-file", "f"},
+			want: []string{"no port from 1 to 65535"},
+		},
+		"every address advertised": {
+			args: []string{"--advertise", "0.0.0.0"},
+			want: []string{"--advertise 0.0.0.0", "cannot reach"},
+		},
+		"every address of IPv6": {args: []string{"--advertise", "::"}, want: []string{"--advertise ::", "cannot reach"}},
+		"a multicast address": {
+			args: []string{"--advertise", "224.0.0.1"},
+			want: []string{"--advertise 224.0.0.1", "cannot reach"},
+		},
+		"the broadcast address": {
+			args: []string{"--advertise", "255.255.255.255"},
+			want: []string{"--advertise 255.255.255.255", "cannot reach"},
+		},
+		"brackets advertised": {
+			args: []string{"--advertise", "[::1]"},
+			want: []string{`--advertise "[::1]"`, "without port and brackets"},
+		},
+		"a port advertised": {
+			args: []string{"--advertise", "10.0.0.1:8001"},
+			want: []string{"without port", "--cluster"},
+		},
+		"a URL advertised":        {args: []string{"--advertise", "http://n1"}, want: []string{"host name or an address"}},
+		"half an address":         {args: []string{"--advertise", "10.0.0"}, want: []string{"host name or an address"}},
+		"an address without port": {args: []string{"--cluster", "[::1]"}, want: []string{`--cluster "[::1]"`, "[::1]:8000"}},
+		"no broker":               {args: []string{"--bus", "http://x"}, want: []string{"--bus is not a broker's address"}},
+		"a certificate of an hour": {
+			args: []string{"--certificate-life", "1h"},
+			want: []string{"--certificate-life 1h0m0s", "24h to 43800h"},
+		},
+		"a gossip key for ever": {
+			file: "gossip-key-life: 100000h\n",
+			want: []string{"--gossip-key-life 100000h0m0s", "1h to 8760h"},
+		},
+		"a multiplier of 0": {
+			args: []string{"--raft-multiplier", "0"},
+			want: []string{"--raft-multiplier 0", "1 to 10"},
+		},
+		"a large multiplier": {file: "raft-multiplier: 11\n", want: []string{"--raft-multiplier 11", "1 to 10"}},
+		"no such log store": {
+			args: []string{"--raft-store", "lmdb"},
+			want: []string{`--raft-store "lmdb"`, "wal or boltdb"},
+		},
+		"a mapping for a value": {file: "raft: {store: wal}\n", want: []string{"line 1", `one value for "raft"`}},
+		"two faults":            {args: []string{"--bus", "x", "--name", "-"}, want: []string{"--bus", "--name"}},
 	} {
 		t.Run(name, func(t *testing.T) {
 			_, err := loaded(t, c.file, append([]string{"--name", "n1"}, c.args...)...)
@@ -153,8 +212,17 @@ func TestErrorNamesTheEnvironmentVariable(t *testing.T) {
 // The cluster package has the same rule for names.
 func TestNodeNames(t *testing.T) {
 	for name, good := range map[string]bool{
-		"n1": true, "a": true, "node-1.example.com": true, strings.Repeat("a", 63): true,
-		"": false, "-": false, "a-": false, "A": false, "a b": false, "a/b": false, strings.Repeat("a", 64): false,
+		"n1":                    true,
+		"a":                     true,
+		"node-1.example.com":    true,
+		strings.Repeat("a", 63): true,
+		"":                      false,
+		"-":                     false,
+		"a-":                    false,
+		"A":                     false,
+		"a b":                   false,
+		"a/b":                   false,
+		strings.Repeat("a", 64): false,
 	} {
 		if nodeName().MatchString(name) != good {
 			t.Errorf("%q: good is %v, expected %v", name, !good, good)

@@ -12,14 +12,17 @@ type connectionLimits struct{ Agents, Logins, API int }
 func (c *connectionLimits) define(s *settings) {
 	usual := limits.Default()
 	s.number(&c.Agents, "agent-connections", usual.Connections, 2, 0,
-		"connections of agents to this node's embedded hub; one organization gets at most half of them, and all together at most half of the limit of open files")
+		"connections of agents to this node's embedded hub; one organization gets at most half of them, "+
+			"and all together at most half of the limit of open files")
 	s.number(&c.Logins, "agent-logins", int(usual.LoginsPerSecond), 1, 100_000,
 		"logins of agents that this node begins in a second; organizations take turns, and a busy node begins fewer")
-	s.number(&c.API, "api-connections", usual.APIConnections, 1, 0, "connections of one address to the REST API; trusted proxies are only bound by the limit of open files")
+	s.number(&c.API, "api-connections", usual.APIConnections, 1, 0,
+		"connections of one address to the REST API; trusted proxies are only bound by the limit of open files")
 }
 
-// A node stops if it cannot open a file of its state. So connections get fixed parts of the limit of open files: agents five eighths,
-// the REST API a quarter, and the private port a sixty-fourth. The rest is for the state and for other nodes.
+// A node stops if it cannot open a file of its state. So connections get fixed parts of the limit of open files: agents
+// five eighths, the REST API a quarter, and the private port a sixty-fourth. The rest is for the state and for other
+// nodes.
 
 func apiConnections(openFiles int) int { return openFiles / 4 }
 
@@ -32,7 +35,8 @@ func (c connectionLimits) ofHub(openFiles int, log *slog.Logger) limits.Limits {
 	l.Connections = min(c.Agents, openFiles/2)
 	l.SilentConnections = min(l.SilentConnections, openFiles/16) // and as many wait for their turn
 	if l.Connections < c.Agents {
-		log.Info("the limit of open files allows fewer connections than --agent-connections", "connections", l.Connections, "open_files", openFiles)
+		log.Info("the limit of open files allows fewer connections than --agent-connections",
+			"connections", l.Connections, "open_files", openFiles)
 	}
 	return l
 }

@@ -11,7 +11,8 @@ func TestConnectionsLeaveOpenFilesToTheNode(t *testing.T) {
 	log := slog.New(slog.DiscardHandler)
 	for _, files := range []int{1024, 20_000, 65_536, 262_144} {
 		l := usual.ofHub(files, log)
-		if used := l.Connections + 2*l.SilentConnections + apiConnections(files) + adminConnections(files); used > files*9/10 || l.Connections < min(usual.Agents, files/2) {
+		if used := l.Connections + 2*l.SilentConnections + apiConnections(files) +
+			adminConnections(files); used > files*9/10 || l.Connections < min(usual.Agents, files/2) {
 			t.Errorf("with %d files: %d connections, %d in all", files, l.Connections, used)
 		}
 	}

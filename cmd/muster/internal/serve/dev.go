@@ -88,11 +88,21 @@ no-such- fail.`,
 			if err != nil {
 				return err
 			}
-			d := &dev{version: version, dir: dir, log: logs.log, logs: logs, out: cmd.OutOrStdout(), simulate: simulate, packages: packages, uiDir: uiDir}
+			d := &dev{
+				version:  version,
+				dir:      dir,
+				log:      logs.log,
+				logs:     logs,
+				out:      cmd.OutOrStdout(),
+				simulate: simulate,
+				packages: packages,
+				uiDir:    uiDir,
+			}
 			return d.run(ctx, nodes, httpAddr)
 		},
 	}
-	cmd.Flags().BoolVar(&simulate, "simulate", false, "simulate platforms that have no connection setting: agents in this process, each on a scratch directory below --data")
+	cmd.Flags().BoolVar(&simulate, "simulate", false, "simulate platforms that have no connection setting: "+
+		"agents in this process, each on a scratch directory below --data")
 	cmd.Flags().StringVar(&packages, "agent-packages", agentPackagesDir, agentPackagesHelp)
 	cmd.Flags().StringVar(&uiDir, "ui-dir", os.Getenv("MUSTER_UI_DIR"), uiDirHelp)
 	cmd.Flags().IntVar(&nodes, "nodes", 1, "1 or 3")
@@ -271,7 +281,8 @@ const devStart = 60 * time.Second
 
 // open opens the nodes: first the existing members together, or n1 alone, then those that have to join.
 func (d *dev) open(ctx context.Context, cfgs []config) error {
-	ready, cancel := context.WithTimeoutCause(ctx, devStart, fmt.Errorf("the nodes did not become ready within %s", devStart))
+	ready, cancel := context.WithTimeoutCause(ctx, devStart,
+		fmt.Errorf("the nodes did not become ready within %s", devStart))
 	defer cancel()
 	var joining []config
 	for i, cfg := range cfgs {
@@ -329,8 +340,11 @@ func (d *dev) waitReady(ctx context.Context) error {
 func (d *dev) createContent(ctx context.Context) (devInfo, error) {
 	n := d.members[0].core.cluster
 	info := devInfo{
-		API: apiURL(d.members[0]), Bus: "amqps://" + local(d.members[0].busLn.Addr()), Organization: "Dev", Environment: "Default",
-		EnrollToken: filepath.Join(d.dir, "enroll-token"),
+		API:          apiURL(d.members[0]),
+		Bus:          "amqps://" + local(d.members[0].busLn.Addr()),
+		Organization: "Dev",
+		Environment:  "Default",
+		EnrollToken:  filepath.Join(d.dir, "enroll-token"),
 	}
 	for _, m := range d.members {
 		info.Nodes = append(info.Nodes, devNode{Name: m.cfg.Name, API: apiURL(m)})
@@ -419,12 +433,17 @@ func (d *dev) printInstructions(i devInfo) {
 		fmt.Fprintf(d.out, "  also on %s: %s\n", n.Name, n.API)
 	}
 	fmt.Fprintf(d.out, "Log in as %s; the password is in %s\n", i.Admin.Username, i.Admin.PasswordFile)
-	fmt.Fprintf(d.out, "\nOpen the web interface signed in (once, within 60 seconds; later use muster web):\n  %s\n", i.Web)
-	fmt.Fprintf(d.out, "\nIn another terminal:\n  export MUSTER_API=%s MUSTER_USER=%s MUSTER_PASSWORD_FILE=%s MUSTER_ORGANIZATION=%s MUSTER_ENVIRONMENT=%s\n",
+	fmt.Fprintf(d.out, "\nOpen the web interface signed in (once, within 60 seconds; later use muster web):\n  %s\n",
+		i.Web)
+	fmt.Fprintf(d.out, "\nIn another terminal:\n  export MUSTER_API=%s MUSTER_USER=%s MUSTER_PASSWORD_FILE=%s "+
+		"MUSTER_ORGANIZATION=%s MUSTER_ENVIRONMENT=%s\n",
 		i.API, i.Admin.Username, quoted(i.Admin.PasswordFile), i.Organization, i.Environment)
-	fmt.Fprintf(d.out, "\nStart an agent (it writes only below ./agent-root; leave out --root and --simulate to manage this machine):\n"+
-		"  %s run --bus %s --token-file %s --state ./agent-state --root ./agent-root --simulate --name web1 &\n", quoted(agentProgram()), i.Bus, quoted(i.EnrollToken))
-	fmt.Fprint(d.out, "\nGive it an application of the library, or describe a whole site:\n  muster host install web1 nginx --wait\n  muster init site\n\nCtrl-C stops it.\n")
+	fmt.Fprintf(d.out,
+		"\nStart an agent (it writes only below ./agent-root; leave out --root and --simulate to manage this machine):\n"+
+			"  %s run --bus %s --token-file %s --state ./agent-state --root ./agent-root --simulate --name web1 &\n",
+		quoted(agentProgram()), i.Bus, quoted(i.EnrollToken))
+	fmt.Fprint(d.out, "\nGive it an application of the library, or describe a whole site:\n"+
+		"  muster host install web1 nginx --wait\n  muster init site\n\nCtrl-C stops it.\n")
 }
 
 // agentProgram returns the agent's name if it is in PATH, else its path beside this program.
@@ -445,7 +464,8 @@ func agentProgram() string {
 // quoted returns s quoted for a POSIX shell, if necessary.
 func quoted(s string) string {
 	if !strings.ContainsFunc(s, func(r rune) bool {
-		return !strings.ContainsRune("/._-+:@%,=", r) && (r > unicode.MaxASCII || (!unicode.IsLetter(r) && !unicode.IsDigit(r)))
+		return !strings.ContainsRune("/._-+:@%,=", r) &&
+			(r > unicode.MaxASCII || (!unicode.IsLetter(r) && !unicode.IsDigit(r)))
 	}) {
 		return s
 	}

@@ -5,7 +5,13 @@ import (
 )
 
 func TestQuoted(t *testing.T) {
-	for in, want := range map[string]string{"/a/b-c.d": "/a/b-c.d", "a b": "'a b'", "it's": `'it'\''s'`, "$x": "'$x'", "é": "'é'"} {
+	for in, want := range map[string]string{
+		"/a/b-c.d": "/a/b-c.d",
+		"a b":      "'a b'",
+		"it's":     `'it'\''s'`,
+		"$x":       "'$x'",
+		"é":        "'é'",
+	} {
 		if got := quoted(in); got != want {
 			t.Errorf("%s: %s, expected %s", in, got, want)
 		}

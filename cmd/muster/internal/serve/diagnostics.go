@@ -64,10 +64,13 @@ func (m *server) answerMember(ctx context.Context, query []byte) ([]byte, error)
 
 // bundleFiles returns the names of a node's files in a debug bundle.
 func bundleFiles() []string {
-	return []string{"settings.json", "log.jsonl", "warnings.jsonl", "metrics.txt", "goroutines.txt", "heap.pprof", cpuProfile}
+	return []string{
+		"settings.json", "log.jsonl", "warnings.jsonl", "metrics.txt", "goroutines.txt", "heap.pprof", cpuProfile,
+	}
 }
 
-// writeBundleFile writes one of bundleFiles. Profiles have call stacks and counts, but no arguments and no contents of memory.
+// writeBundleFile writes one of bundleFiles. Profiles have call stacks and counts, but no arguments and no contents of
+// memory.
 func (m *server) writeBundleFile(ctx context.Context, w *bytes.Buffer, q memberQuery) error {
 	switch q.File {
 	case "settings.json":
@@ -125,7 +128,8 @@ func compressFile(name string, file []byte) ([]byte, error) {
 	}
 }
 
-// shownSettings returns the values of all settings by their names, and the version. Secrets are in files, except in URLs.
+// shownSettings returns the values of all settings by their names, and the version. Secrets are in files, except in
+// URLs.
 func (c config) shownSettings() map[string]string {
 	var bound config
 	s := &settings{FlagSet: pflag.NewFlagSet("", pflag.ContinueOnError)}
@@ -143,9 +147,11 @@ func (c config) shownSettings() map[string]string {
 	return all
 }
 
-// maskSecrets masks what may be a secret in JSON: strings under names such as token, a URL with credentials, and the path of any other.
+// maskSecrets masks what may be a secret in JSON: strings under names such as token, a URL with credentials, and the
+// path of any other.
 func maskSecrets(text []byte) []byte {
-	text = regexp.MustCompile(`("\w*(?:[tT]oken|[pP]assword|[sS]ecret)": ?")(?:[^"\\]|\\.)*`).ReplaceAll(text, []byte("${1}(secret)"))
+	text = regexp.MustCompile(`("\w*(?:[tT]oken|[pP]assword|[sS]ecret)": ?")(?:[^"\\]|\\.)*`).ReplaceAll(text,
+		[]byte("${1}(secret)"))
 	text = regexp.MustCompile(`://[^\s"\\]*@[^\s"\\]*`).ReplaceAll(text, []byte("://(secret)"))
 	return regexp.MustCompile(`(://[^\s"\\/?]*)[/?][^\s"\\]+`).ReplaceAll(text, []byte("${1}/..."))
 }
@@ -279,7 +285,12 @@ func (c clusterAPI) WriteBundle(ctx context.Context, w io.Writer, profile time.D
 	archive := tar.NewWriter(z)
 	add := func(name string, content []byte) {
 		if err == nil {
-			err = archive.WriteHeader(&tar.Header{Name: "muster-bundle/" + name, Mode: 0o600, Size: int64(len(content)), ModTime: now.Truncate(time.Second)})
+			err = archive.WriteHeader(&tar.Header{
+				Name:    "muster-bundle/" + name,
+				Mode:    0o600,
+				Size:    int64(len(content)),
+				ModTime: now.Truncate(time.Second),
+			})
 		}
 		if err == nil {
 			_, err = archive.Write(content)

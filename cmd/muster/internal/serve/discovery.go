@@ -63,7 +63,9 @@ type discoveryAPI struct {
 }
 
 // Pending implements api.Discovery.
-func (a discoveryAPI) Pending(ctx context.Context, orgID, envID string, codes []string) (all []orchestrate.Candidate, err error) {
+func (a discoveryAPI) Pending(
+	ctx context.Context, orgID, envID string, codes []string,
+) (all []orchestrate.Candidate, err error) {
 	for q := (pendingQuestion{OrgID: orgID, EnvID: envID, Codes: codes}); ; q.After = all[len(all)-1].Code {
 		question, _ := json.Marshal(agentQuestion{Pending: &q}) // strings cannot fail
 		answer, err := a.n.QueryLeader(ctx, question)
@@ -88,7 +90,9 @@ func (discoveryAPI) Token(name string) (string, ed25519.PublicKey) {
 }
 
 // Install implements api.Discovery.
-func (a discoveryAPI) Install(req *http.Request, r state.Reader, d *model.DiscoveryRow) (trust, line string, warnings []string) {
+func (a discoveryAPI) Install(
+	req *http.Request, r state.Reader, d *model.DiscoveryRow,
+) (trust, line string, warnings []string) {
 	keys, ok := state.Get[model.OrgKey](r, d.OrgID)
 	if !ok {
 		return "", "", []string{"there is no line to paste, since the organization has no key"}

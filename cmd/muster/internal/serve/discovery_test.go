@@ -14,7 +14,10 @@ func TestPagesOfLargePendingMachinesFitMessagesBetweenNodes(t *testing.T) {
 	t.Parallel()
 	var all, got []orchestrate.Candidate
 	for i := range 60 {
-		all = append(all, orchestrate.Candidate{Code: fmt.Sprint(i), Facts: map[string]string{"escaped": strings.Repeat("<", 4000)}})
+		all = append(all, orchestrate.Candidate{
+			Code:  fmt.Sprint(i),
+			Facts: map[string]string{"escaped": strings.Repeat("<", 4000)},
+		})
 	}
 	for q := (pendingQuestion{}); ; q.After = got[len(got)-1].Code {
 		var page pendingPage[orchestrate.Candidate]

@@ -38,7 +38,8 @@ import (
 	"github.com/muster-hq/muster/internal/limits"
 )
 
-// duties are the background tasks of the leader. They may start before cluster.Open has returned, so they wait for the node.
+// duties are the background tasks of the leader. They may start before cluster.Open has returned, so they wait for the
+// node.
 type duties struct {
 	cfg     config
 	log     *slog.Logger
@@ -61,7 +62,14 @@ type duties struct {
 }
 
 func newDuties(cfg config, log *slog.Logger, opened <-chan *cluster.Node) *duties {
-	return &duties{cfg: cfg, log: log, opened: opened, serves: make(chan struct{}), relay: newAgentRelay(), platformMemory: limits.NewShares(limits.Default().PlatformBytes)}
+	return &duties{
+		cfg:            cfg,
+		log:            log,
+		opened:         opened,
+		serves:         make(chan struct{}),
+		relay:          newAgentRelay(),
+		platformMemory: limits.NewShares(limits.Default().PlatformBytes),
+	}
 }
 
 // list returns the duties in the order in which they start.
@@ -72,9 +80,15 @@ func (d *duties) list() []cluster.NamedDuty {
 		{Name: "provision", Run: d.onNode(d.provision)},
 		{Name: "consoles", Run: d.onNode(d.recordConsoles)},
 		{Name: "jobs", Run: d.onNode(d.runJobs)},
-		{Name: "old requests", Run: d.repeat(orchestrate.DeleteOldRequests, "deleted requests that were kept under idempotency keys")},
+		{
+			Name: "old requests",
+			Run:  d.repeat(orchestrate.DeleteOldRequests, "deleted requests that were kept under idempotency keys"),
+		},
 		{Name: "old timelines", Run: later(d.repeat(orchestrate.DeleteOldTimelines, "deleted old timelines of machines"))},
-		{Name: "lost imports", Run: d.repeat(orchestrate.DeleteAbandonedImports, "deleted unfinished imports whose node died")},
+		{
+			Name: "lost imports",
+			Run:  d.repeat(orchestrate.DeleteAbandonedImports, "deleted unfinished imports whose node died"),
+		},
 		{Name: "plans", Run: d.onNode(planDeferred)},
 		{Name: "facts", Run: d.onNode(planFacts)},
 		{Name: "lists of hosts", Run: d.onNode(listHosts)},
@@ -82,7 +96,10 @@ func (d *duties) list() []cluster.NamedDuty {
 		{Name: "pipelines", Run: d.runPipelines},
 		{Name: "stored requests", Run: d.runStoredRequests},
 		{Name: "old rollouts", Run: later(d.cleanRollouts)},
-		{Name: "waivers and questions", Run: func(ctx context.Context, lead *cluster.Lead) error { return drift.Run(ctx, lead) }},
+		{
+			Name: "waivers and questions",
+			Run:  func(ctx context.Context, lead *cluster.Lead) error { return drift.Run(ctx, lead) },
+		},
 		{Name: "deletions", Run: d.onNode(deleteMarked)},
 		{Name: "host states", Run: d.reportHostStates},
 		{Name: "usage", Run: func(ctx context.Context, lead *cluster.Lead) error { return usage.Run(ctx, lead) }},
@@ -95,7 +112,9 @@ func (d *duties) list() []cluster.NamedDuty {
 }
 
 // repeat returns a duty that deletes what is due, waits for the time that the deletion returns, and begins again.
-func (d *duties) repeat(deleteDue func(context.Context, orchestrate.Store) (int, time.Duration, error), done string) cluster.Duty {
+func (d *duties) repeat(
+	deleteDue func(context.Context, orchestrate.Store) (int, time.Duration, error), done string,
+) cluster.Duty {
 	return func(ctx context.Context, lead *cluster.Lead) error {
 		for {
 			deleted, next, err := deleteDue(ctx, lead)
@@ -155,7 +174,11 @@ func (d *duties) runRollouts(ctx context.Context, lead *cluster.Lead) error {
 }
 
 func (d *duties) actionWorld() rollout.World {
-	return rollout.World{May: api.ActorMay, Driver: provision.DriverQueries{Drivers: d.cfg.machines()}.Driver, AgentBinary: dispatch.NewBinaries(d.cfg.AgentPackages).Find}
+	return rollout.World{
+		May:         api.ActorMay,
+		Driver:      provision.DriverQueries{Drivers: d.cfg.machines()}.Driver,
+		AgentBinary: dispatch.NewBinaries(d.cfg.AgentPackages).Find,
+	}
 }
 
 // deleteMarked deletes organizations and environments that are marked as being deleted.
@@ -177,8 +200,8 @@ func waitPending(n *cluster.Node, pending func(state.Reader) bool) func(ctx cont
 // adminName is the name of the first administrator.
 const adminName = "admin"
 
-// firstAdministrator creates the administrator of a cluster without users. The password is on disk before it is in the state, so it cannot
-// be lost.
+// firstAdministrator creates the administrator of a cluster without users. The password is on disk before it is in the
+// state, so it cannot be lost.
 func (d *duties) firstAdministrator(ctx context.Context, lead *cluster.Lead) error {
 	view, err := lead.View(ctx)
 	if err != nil {
@@ -198,7 +221,8 @@ func (d *duties) firstAdministrator(ctx context.Context, lead *cluster.Lead) err
 		if err != nil {
 			return fmt.Errorf("create the first administrator: %w", err)
 		}
-		d.log.Info("created the first administrator", "user", adminName, "password_file", cmp.Or(d.cfg.AdminPasswordFile, d.cfg.passwordFile()))
+		d.log.Info("created the first administrator", "user", adminName,
+			"password_file", cmp.Or(d.cfg.AdminPasswordFile, d.cfg.passwordFile()))
 	}
 	<-ctx.Done()
 	return nil
@@ -220,8 +244,8 @@ func firstPassword(path string) (string, error) {
 	return pw, nil
 }
 
-// deleteStalePassword waits for the first administrator, and deletes this node's password file if another node created that user. Run it
-// only on nodes that have just become members: later the password may have changed.
+// deleteStalePassword waits for the first administrator, and deletes this node's password file if another node created
+// that user. Run it only on nodes that have just become members: later the password may have changed.
 func (c config) deleteStalePassword(ctx context.Context, local func() *state.View, log *slog.Logger) {
 	for {
 		ws := state.NewWatchSet()
@@ -231,7 +255,8 @@ func (c config) deleteStalePassword(ctx context.Context, local func() *state.Vie
 			if err != nil || auth.VerifyPassword(u.PasswordHash, strings.TrimSpace(string(b))) {
 				return
 			}
-			log.Warn("another node created the first administrator: the password in this file is not in use", "removed", c.passwordFile(), "error", os.Remove(c.passwordFile()))
+			log.Warn("another node created the first administrator: the password in this file is not in use",
+				"removed", c.passwordFile(), "error", os.Remove(c.passwordFile()))
 			return
 		}
 		if ws.Wait(ctx) != nil {
@@ -254,8 +279,14 @@ func (d *duties) dispatch(ctx context.Context, lead *cluster.Lead, n *cluster.No
 		return err
 	}
 	work := dispatch.New(dispatch.Config{
-		Term: lead.Term, Store: leaderStore{lead, n}, Hubs: hubs, Log: d.log.With("part", "dispatch", "term", lead.Term),
-		OrderTTL: d.cfg.Changes.Expiry, AgentPackages: d.cfg.AgentPackages, Documents: d.cfg.Documents, BusCA: cluster.BusCA,
+		Term:          lead.Term,
+		Store:         leaderStore{lead, n},
+		Hubs:          hubs,
+		Log:           d.log.With("part", "dispatch", "term", lead.Term),
+		OrderTTL:      d.cfg.Changes.Expiry,
+		AgentPackages: d.cfg.AgentPackages,
+		Documents:     d.cfg.Documents,
+		BusCA:         cluster.BusCA,
 	})
 	d.relay.open(work)
 	defer d.relay.close(work)
@@ -265,17 +296,26 @@ func (d *duties) dispatch(ctx context.Context, lead *cluster.Lead, n *cluster.No
 // queries returns the node's access to drivers.
 func (d *duties) queries(n *cluster.Node) provision.DriverQueries {
 	return provision.DriverQueries{
-		Drivers: d.cfg.machines(), MachineToken: d.cfg.enrollTokens().MachineToken,
-		Addresses: func() (string, []string) { return d.installs(n).addresses() },
-		ClusterID: n.ClusterID, View: n.View, Reach: d.cfg.reachOf, Memory: d.platformMemory, DialHypervisor: d.dialHypervisor,
-		Boots: bootNetwork{n, &d.boots}, HasAgentPackages: deploy.Installer{Dir: d.cfg.AgentPackages}.HasPackages,
+		Drivers:          d.cfg.machines(),
+		MachineToken:     d.cfg.enrollTokens().MachineToken,
+		Addresses:        func() (string, []string) { return d.installs(n).addresses() },
+		ClusterID:        n.ClusterID,
+		View:             n.View,
+		Reach:            d.cfg.reachOf,
+		Memory:           d.platformMemory,
+		DialHypervisor:   d.dialHypervisor,
+		Boots:            bootNetwork{n, &d.boots},
+		HasAgentPackages: deploy.Installer{Dir: d.cfg.AgentPackages}.HasPackages,
 	}
 }
 
 // provision carries out the work on machines.
 func (d *duties) provision(ctx context.Context, lead *cluster.Lead, n *cluster.Node) error {
 	return provision.New(provision.Config{
-		Epoch: lead.Epoch, Term: lead.Term, Store: leaderStore{lead, n}, DriverQueries: d.queries(n),
+		Epoch:         lead.Epoch,
+		Term:          lead.Term,
+		Store:         leaderStore{lead, n},
+		DriverQueries: d.queries(n),
 		ConsoleTail: func(instanceID string) string {
 			if recorder := d.consoles.Load(); recorder != nil {
 				return recorder.Tail(instanceID)
@@ -289,26 +329,38 @@ func (d *duties) provision(ctx context.Context, lead *cluster.Lead, n *cluster.N
 // runJobs runs jobs when they are due.
 func (d *duties) runJobs(ctx context.Context, lead *cluster.Lead, n *cluster.Node) error {
 	return schedule.Run(ctx, schedule.Config{
-		Store: leaderStore{lead, n}, Log: d.log.With("part", "jobs", "term", lead.Term),
+		Store: leaderStore{lead, n},
+		Log:   d.log.With("part", "jobs", "term", lead.Term),
 		World: api.JobWorld(d.actionWorld(), &d.fleet),
 	})
 }
 
-// Pauses between attempts to connect to a hub or broker. They are shorter than those of agents: all agents of a hub wait for this one
-// client.
+// Pauses between attempts to connect to a hub or broker. They are shorter than those of agents: all agents of a hub
+// wait for this one client.
 const (
 	hubRetryFirst = 200 * time.Millisecond
 	hubRetryMost  = 5 * time.Second
 )
 
-// hubs returns the brokers that dispatch connects to: the embedded hub of each member, over the cluster port, or the external broker.
+// hubs returns the brokers that dispatch connects to: the embedded hub of each member, over the cluster port, or the
+// external broker.
 func (d *duties) hubs(n *cluster.Node) (func() []dispatch.Hub, error) {
 	if d.cfg.Bus != "" {
 		at, err := url.Parse(d.cfg.Bus)
 		if err != nil {
 			return nil, errors.New("--bus is not an address") // the parser's error could contain a password
 		}
-		h := []dispatch.Hub{{Name: "broker", Title: "the broker " + at.Host, Remedy: "see that it runs, and check --bus, its password and the network", Config: bus.Config{URLs: []string{d.cfg.Bus}, TLS: d.metrics.gauges.broker.tlsConfig(), MinBackoff: hubRetryFirst, MaxBackoff: hubRetryMost}}}
+		h := []dispatch.Hub{{
+			Name:   "broker",
+			Title:  "the broker " + at.Host,
+			Remedy: "see that it runs, and check --bus, its password and the network",
+			Config: bus.Config{
+				URLs:       []string{d.cfg.Bus},
+				TLS:        d.metrics.gauges.broker.tlsConfig(),
+				MinBackoff: hubRetryFirst,
+				MaxBackoff: hubRetryMost,
+			},
+		}}
 		if password := d.cfg.secrets.bus; password != nil {
 			h[0].Config.Login = func(context.Context) (string, string, error) {
 				return at.User.Username(), strings.TrimSpace(password.get()), nil
@@ -319,18 +371,25 @@ func (d *duties) hubs(n *cluster.Node) (func() []dispatch.Hub, error) {
 	return func() []dispatch.Hub {
 		var hs []dispatch.Hub
 		for _, m := range n.Members() {
-			hs = append(hs, dispatch.Hub{Name: m.Name, Title: "the hub of " + m.Name, Remedy: "see that the node runs and that its cluster port can be reached, or restart it", Config: bus.Config{
-				URLs: []string{"amqp://" + m.Name}, MinBackoff: hubRetryFirst, MaxBackoff: hubRetryMost,
-				Login:   func(context.Context) (string, string, error) { return bus.UserOrchestrator, "", nil },
-				NetDial: func(ctx context.Context, _, _ string) (net.Conn, error) { return n.DialHub(ctx, m.Name) },
-			}})
+			hs = append(hs, dispatch.Hub{
+				Name:   m.Name,
+				Title:  "the hub of " + m.Name,
+				Remedy: "see that the node runs and that its cluster port can be reached, or restart it",
+				Config: bus.Config{
+					URLs:       []string{"amqp://" + m.Name},
+					MinBackoff: hubRetryFirst,
+					MaxBackoff: hubRetryMost,
+					Login:      func(context.Context) (string, string, error) { return bus.UserOrchestrator, "", nil },
+					NetDial:    func(ctx context.Context, _, _ string) (net.Conn, error) { return n.DialHub(ctx, m.Name) },
+				},
+			})
 		}
 		return hs
 	}, nil
 }
 
-// agentKeys finds the public keys of agents and tokens for the authentication on the bus. It reads this node's state, and asks the leader
-// for a key that is missing there.
+// agentKeys finds the public keys of agents and tokens for the authentication on the bus. It reads this node's state,
+// and asks the leader for a key that is missing there.
 type agentKeys struct{ n *cluster.Node }
 
 // AgentKey returns the key of an agent, or bus.ErrNoKey.
@@ -360,7 +419,9 @@ func (k agentKeys) isOrganization(id string) bool {
 	return ok
 }
 
-func (k agentKeys) find(ctx context.Context, id string, get func(state.Reader, string) (ed25519.PublicKey, error)) (ed25519.PublicKey, error) {
+func (k agentKeys) find(
+	ctx context.Context, id string, get func(state.Reader, string) (ed25519.PublicKey, error),
+) (ed25519.PublicKey, error) {
 	key, err := get(k.n.Local(), id)
 	if model.CodeOf(err) == model.NotFound {
 		view, verr := k.n.View(ctx)

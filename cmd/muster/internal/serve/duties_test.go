@@ -19,14 +19,20 @@ func TestStaleAdministratorPasswordIsRemoved(t *testing.T) {
 	ended := make(chan struct{})
 	begin := func() {
 		ended = make(chan struct{})
-		go func() { defer close(ended); c.deleteStalePassword(t.Context(), db.Local, discard()) }()
+		go func() {
+			defer close(ended)
+			c.deleteStalePassword(t.Context(), db.Local, discard())
+		}()
 	}
 	if err := atomicfile.Write(c.passwordFile(), []byte("mine\n")); err != nil {
 		t.Fatal(err)
 	}
 	begin()
 	hash := auth.HashPassword("another's")
-	if err := db.Update(t.Context(), func(tx *state.Tx) error { _, err := account.FirstStart(tx, adminName, hash); return err }); err != nil {
+	if err := db.Update(t.Context(), func(tx *state.Tx) error {
+		_, err := account.FirstStart(tx, adminName, hash)
+		return err
+	}); err != nil {
 		t.Fatal(err)
 	}
 	<-ended

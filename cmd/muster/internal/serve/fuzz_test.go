@@ -15,7 +15,8 @@ func FuzzServerConfig(f *testing.F) {
 	f.Add([]byte("raft: {store: bolt}\nraft-store: bolt\n"))
 	f.Add([]byte("x: 1"))
 	f.Fuzz(func(t *testing.T, b []byte) {
-		if _, err := decodeSettings(bytes.NewReader(b), "f"); err != nil && !strings.Contains(err.Error(), "configuration f") {
+		if _, err := decodeSettings(bytes.NewReader(b), "f"); err != nil &&
+			!strings.Contains(err.Error(), "configuration f") {
 			t.Fatalf("the error %v does not name the file", err)
 		}
 	})
@@ -37,8 +38,8 @@ type single struct {
 
 func (s single) Accept() (net.Conn, error) { return s.conn, nil }
 
-// FuzzProxyHeader sends anything before HTTP, from a trusted proxy or from others: only a trusted one may set the address, and what
-// follows the header arrives unchanged.
+// FuzzProxyHeader sends anything before HTTP, from a trusted proxy or from others: only a trusted one may set the
+// address, and what follows the header arrives unchanged.
 func FuzzProxyHeader(f *testing.F) {
 	f.Add([]byte("PROXY TCP4 192.0.2.1 10.0.0.1 1234 80\r\nGET"), true)
 	f.Add([]byte("PROXY UNKNOWN\r\nGET"), true)
@@ -52,7 +53,8 @@ func FuzzProxyHeader(f *testing.F) {
 		client, server := net.Pipe()
 		defer client.Close() //nolint:errcheck // a test's
 		defer server.Close() //nolint:errcheck // a test's
-		ln, err := config{ProxyProtocol: true, TrustedProxies: "10.0.0.0/8"}.withProxyProtocol(single{conn: addressed{server, from}})
+		ln, err := config{ProxyProtocol: true, TrustedProxies: "10.0.0.0/8"}.withProxyProtocol(
+			single{conn: addressed{server, from}})
 		if err != nil {
 			t.Fatal(err)
 		}

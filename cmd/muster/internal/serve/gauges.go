@@ -15,8 +15,8 @@ import (
 	"github.com/muster-hq/muster/fsm/state"
 )
 
-// gauges is a collector that reads the server's status when it is scraped, and keeps no values. So a node that no longer leads has none
-// of the leader's gauges.
+// gauges is a collector that reads the server's status when it is scraped, and keeps no values. So a node that no
+// longer leads has none of the leader's gauges.
 type gauges struct {
 	server  *server
 	descs   map[string]*prometheus.Desc  // by name without muster_
@@ -45,7 +45,8 @@ func newGauges(m *server) *gauges {
 	define("hub_connections", "Connections to this node's embedded hub.")
 	define("hub_logins_shed_total", "Connections that this node closed before their handshake, since it was busy or full.")
 	define("agents", "Enrolled agents by state.", "state")
-	define("change_oldest_due_seconds", "Longest time for which a change could have begun on a connected agent, and has not.")
+	define("change_oldest_due_seconds",
+		"Longest time for which a change could have begun on a connected agent, and has not.")
 	define("backup_last_success_timestamp_seconds", "When the last backup succeeded, or 0.", "target")
 	define("backup_interval_seconds", "Configured time between two backups.", "target")
 	define("backup_failing", "1 if the last attempt of a backup failed.", "target")
@@ -87,14 +88,16 @@ func (g *gauges) Collect(out chan<- prometheus.Metric) {
 	if h := g.hub.Load(); h != nil {
 		stats := h.Stats()
 		set("hub_connections", float64(stats.Connections))
-		out <- prometheus.MustNewConstMetric(g.descs["hub_logins_shed_total"], prometheus.CounterValue, float64(stats.LoginsShed))
+		out <- prometheus.MustNewConstMetric(g.descs["hub_logins_shed_total"],
+			prometheus.CounterValue, float64(stats.LoginsShed))
 	}
 	if n == nil {
 		return
 	}
 	err := readable(func() {
 		stats := n.Stats()
-		out <- prometheus.MustNewConstMetric(g.descs["cluster_leader_changes_total"], prometheus.CounterValue, float64(stats.LeaderChanges))
+		out <- prometheus.MustNewConstMetric(g.descs["cluster_leader_changes_total"],
+			prometheus.CounterValue, float64(stats.LeaderChanges))
 		set("raft_applied_index", float64(n.Store().AppliedIndex()))
 		set("state_bytes", float64(stats.StateBytes))
 		if spaceErr == nil {
@@ -168,7 +171,8 @@ func (g *gauges) ofLeader(n *cluster.Node, set setGauge) {
 func (g *gauges) logOverdue(r state.Reader, c *model.Change, due time.Duration) {
 	org, hasOrg := state.Get[model.OrganizationRow](r, c.OrgID)
 	if host, ok := state.Get[model.HostRow](r, c.HostID); ok && hasOrg {
-		g.server.log.Warn("a change is overdue", "organization", org.Name, "host", host.Name, "change", c.OrderNum, "due", due.Round(time.Second).String(),
+		g.server.log.Warn("a change is overdue", "organization", org.Name, "host", host.Name,
+			"change", c.OrderNum, "due", due.Round(time.Second).String(),
 			"state", agents.ChangeWaits(r, nil, c))
 	}
 }

@@ -16,13 +16,15 @@ import (
 
 const (
 	agentPackagesDir  = "/usr/share/muster/agent"
-	agentPackagesHelp = "`directory` with the agent's packages and binaries, from which machines install and upgrade; the server's package fills it, and make packages writes dist/agent"
+	agentPackagesHelp = "`directory` with the agent's packages and binaries, from which machines install and upgrade; " +
+		"the server's package fills it, and make packages writes dist/agent"
 )
 
 func (c *config) checkPublicBus() error {
 	for _, address := range list(c.PublicBusURL) {
 		if !strings.HasPrefix(address, "amqp") || deploy.ValidateURL(address) != nil {
-			return errors.New("--public-bus-url: give addresses without a user, like amqps://muster.example.org:5671, separated by commas")
+			return errors.New(
+				"--public-bus-url: give addresses without a user, like amqps://muster.example.org:5671, separated by commas")
 		}
 	}
 	return nil
@@ -71,23 +73,28 @@ func (in installs) lineFor(r *http.Request, how deploy.Enrollment) (line string,
 	if in.cfg.scratch != "" && !installer.HasPackages() {
 		_, bus := in.addresses()
 		return scratchLine(in.cfg.scratch, bus, how), []string{
-			"this server has no agent packages, so the line runs an agent on its own machine until Ctrl-C. Its files are below " + in.cfg.scratch + "/agent-*/root",
+			"this server has no agent packages, so the line runs an agent on its own machine until Ctrl-C. " +
+				"Its files are below " + in.cfg.scratch + "/agent-*/root",
 		}
 	}
 	line, err := installer.Line(how)
 	if err != nil {
-		return "", []string{"there is no line to paste, since " + err.Error() + ": set --public-url and --public-bus-url on the nodes"}
+		return "", []string{"there is no line to paste, since " + err.Error() +
+			": set --public-url and --public-bus-url on the nodes"}
 	}
 	if !installer.HasPackages() {
-		warnings = append(warnings, "the line will fail, since the node has no agent packages: install the server's package, or run make packages and start the node with --agent-packages dist/agent")
+		warnings = append(warnings, "the line will fail, since the node has no agent packages: "+
+			"install the server's package, or run make packages and start the node with --agent-packages dist/agent")
 	}
 	if slices.ContainsFunc(append(installer.Bus, installer.Node), isLocalURL) {
-		warnings = append(warnings, "the line works only on the node's own machine: let the node listen on another address than the loopback, or set --public-url and --public-bus-url")
+		warnings = append(warnings, "the line works only on the node's own machine: "+
+			"let the node listen on another address than the loopback, or set --public-url and --public-bus-url")
 	}
 	return line, warnings
 }
 
-// scratchLine returns the shell command that runs an agent on a new directory below dir. It needs no root and installs nothing.
+// scratchLine returns the shell command that runs an agent on a new directory below dir. It needs no root and installs
+// nothing.
 func scratchLine(dir string, bus []string, how deploy.Enrollment) string {
 	prepare := `echo ` + quoted(how.Token) + ` > "$d/token" && `
 	flags := ` --token-file "$d/token"`

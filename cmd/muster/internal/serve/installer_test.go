@@ -13,9 +13,18 @@ import (
 
 func installsOf(cfg config, name string, members int) installs {
 	cfg.Name = name
-	return installs{cfg: cfg, api: "[::]:8000", hub: "[::]:5671", members: func() []cluster.Member {
-		return []cluster.Member{{Name: "n1", ClusterAddr: "n1:8001"}, {Name: "n2", ClusterAddr: "[fd00::2]:8001"}, {Name: "n3", ClusterAddr: "n3:8001"}}[:members]
-	}}
+	return installs{
+		cfg: cfg,
+		api: "[::]:8000",
+		hub: "[::]:5671",
+		members: func() []cluster.Member {
+			return []cluster.Member{
+				{Name: "n1", ClusterAddr: "n1:8001"},
+				{Name: "n2", ClusterAddr: "[fd00::2]:8001"},
+				{Name: "n3", ClusterAddr: "n3:8001"},
+			}[:members]
+		},
+	}
 }
 
 // The script comes from a node that joined after the line was printed.
@@ -33,8 +42,13 @@ func TestLineHasReachableAddressesAndFitsEveryNode(t *testing.T) {
 	} {
 		line, warnings := installsOf(c.cfg, "n1", 2).line(httptest.NewRequest(http.MethodPost, c.asked, nil), "token")
 		w := httptest.NewRecorder()
-		installsOf(c.cfg, "n3", 3).handler(nil).ServeHTTP(w, httptest.NewRequest(http.MethodGet, c.node+"/agent/install.sh", nil))
-		for _, want := range []string{"'" + c.node + "/agent/install.sh'", `" --bus '` + c.bus + "')", fmt.Sprintf("%x", sha256.Sum256(w.Body.Bytes()))} {
+		installsOf(c.cfg, "n3", 3).handler(nil).ServeHTTP(w,
+			httptest.NewRequest(http.MethodGet, c.node+"/agent/install.sh", nil))
+		for _, want := range []string{
+			"'" + c.node + "/agent/install.sh'",
+			`" --bus '` + c.bus + "')",
+			fmt.Sprintf("%x", sha256.Sum256(w.Body.Bytes())),
+		} {
 			if !strings.Contains(line, want) {
 				t.Errorf("%s: the line lacks %s: %s", c.asked, want, line)
 			}
@@ -51,13 +65,19 @@ func TestHostHeaderCannotInjectCommands(t *testing.T) {
 	w := httptest.NewRecorder()
 	r.Host = "a'$(injected)'"
 	in.handler(nil).ServeHTTP(w, r)
-	if line, _ := in.line(r, "token"); line != "" || w.Code != http.StatusBadRequest || strings.Contains(w.Body.String(), "injected") {
+	if line, _ := in.line(r, "token"); line != "" || w.Code != http.StatusBadRequest ||
+		strings.Contains(w.Body.String(), "injected") {
 		t.Errorf("line %q, status %d: %s", line, w.Code, w.Body)
 	}
 }
 
 func TestPublicBusURLIsValidated(t *testing.T) {
-	for url, valid := range map[string]bool{"amqps://a:1,amqp://b/v": true, "a:5671": false, "https://a": false, "amqps://u:p@a": false} {
+	for url, valid := range map[string]bool{
+		"amqps://a:1,amqp://b/v": true,
+		"a:5671":                 false,
+		"https://a":              false,
+		"amqps://u:p@a":          false,
+	} {
 		if err := (&config{PublicBusURL: url}).checkPublicBus(); (err == nil) != valid {
 			t.Errorf("%s: %v", url, err)
 		}

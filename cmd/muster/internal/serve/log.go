@@ -16,7 +16,8 @@ import (
 	"github.com/muster-hq/muster/api/spec"
 )
 
-// nodeLog is the log of a process. Its level can change, and it keeps its recent lines for debug bundles. It is safe for concurrent use.
+// nodeLog is the log of a process. Its level can change, and it keeps its recent lines for debug bundles. It is safe
+// for concurrent use.
 type nodeLog struct {
 	log    *slog.Logger
 	level  slog.LevelVar
@@ -125,7 +126,8 @@ const (
 	problemBytes = 128 << 10
 )
 
-// recentLines keeps the end of a JSON log. Warnings and errors are also kept apart, where the lines of requests do not displace them.
+// recentLines keeps the end of a JSON log. Warnings and errors are also kept apart, where the lines of requests do not
+// displace them.
 type recentLines struct {
 	mu            sync.Mutex
 	all, problems tail
@@ -136,7 +138,8 @@ func (r *recentLines) Write(line []byte) (int, error) {
 	r.mu.Lock()
 	defer r.mu.Unlock()
 	r.all.add(line, recentBytes)
-	if head := line[:min(len(line), 64)]; bytes.Contains(head, []byte(`"level":"WARN`)) || bytes.Contains(head, []byte(`"level":"ERROR`)) {
+	if head := line[:min(len(line), 64)]; bytes.Contains(head, []byte(`"level":"WARN`)) ||
+		bytes.Contains(head, []byte(`"level":"ERROR`)) {
 		r.problems.add(line, problemBytes)
 	}
 	return len(line), nil

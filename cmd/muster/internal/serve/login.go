@@ -20,7 +20,12 @@ import (
 // login returns the configuration of logins and registrations.
 func (c config) login() (api.Login, error) {
 	proxies, err := auth.ParseProxies(strings.Split(c.TrustedProxies, ","))
-	login := api.Login{Proxies: proxies, Register: c.OpenRegistration, PublicURL: strings.TrimRight(c.PublicURL, "/"), TLS: c.HTTPCert != ""}
+	login := api.Login{
+		Proxies:   proxies,
+		Register:  c.OpenRegistration,
+		PublicURL: strings.TrimRight(c.PublicURL, "/"),
+		TLS:       c.HTTPCert != "",
+	}
 	if err == nil && c.OIDC.Issuer != "" {
 		login.OIDC, err = c.OIDC.provider(c.secrets.oidc.get)
 		login.OIDCRegister = c.OIDC.Register
@@ -36,7 +41,12 @@ func (c config) login() (api.Login, error) {
 }
 
 func (o oidc) provider(secret func() string) (*auth.Provider, error) {
-	return auth.NewProvider(auth.ProviderConfig{Issuer: o.Issuer, ClientID: o.ClientID, ClientSecret: secret, Scopes: append([]string{}, list(o.Scopes)...)})
+	return auth.NewProvider(auth.ProviderConfig{
+		Issuer:       o.Issuer,
+		ClientID:     o.ClientID,
+		ClientSecret: secret,
+		Scopes:       append([]string{}, list(o.Scopes)...),
+	})
 }
 
 // mail returns the mail server of --smtp.
@@ -45,7 +55,13 @@ func (c config) mail() (*mailServer, error) {
 	if err != nil {
 		return nil, errors.New("--smtp is not an address") // the parser's error could contain a password
 	}
-	return &mailServer{addr: u.Host, user: u.User.Username(), password: c.secrets.smtp.get, from: c.SMTPFrom, secure: u.Scheme == "smtps"}, nil
+	return &mailServer{
+		addr:     u.Host,
+		user:     u.User.Username(),
+		password: c.secrets.smtp.get,
+		from:     c.SMTPFrom,
+		secure:   u.Scheme == "smtps",
+	}, nil
 }
 
 // readSecret reads a secret from a file, without trailing newlines.
@@ -70,7 +86,8 @@ func (c config) limitConnections(ln net.Listener) (net.Listener, error) {
 	return limits.NewListener(ln, apiConnections(openFilesLimit()), c.Connections.API, proxies.Trusts), nil
 }
 
-// withProxyProtocol accepts the PROXY protocol from the trusted proxies. From others its header is an invalid HTTP request.
+// withProxyProtocol accepts the PROXY protocol from the trusted proxies. From others its header is an invalid HTTP
+// request.
 func (c config) withProxyProtocol(ln net.Listener) (net.Listener, error) {
 	if !c.ProxyProtocol {
 		return ln, nil
@@ -80,9 +97,11 @@ func (c config) withProxyProtocol(ln net.Listener) (net.Listener, error) {
 		return nil, err
 	}
 	return &proxyproto.Listener{
-		Listener: ln, ReadHeaderTimeout: 5 * time.Second,
+		Listener:          ln,
+		ReadHeaderTimeout: 5 * time.Second,
 		ConnPolicy: func(o proxyproto.ConnPolicyOptions) (proxyproto.Policy, error) {
-			if ap, err := netip.ParseAddrPort(o.Upstream.String()); err == nil && proxies.Trusts(ap.Addr().Unmap().WithZone("")) {
+			if ap, err := netip.ParseAddrPort(o.Upstream.String()); err == nil &&
+				proxies.Trusts(ap.Addr().Unmap().WithZone("")) {
 				return proxyproto.USE, nil
 			}
 			return proxyproto.SKIP, nil

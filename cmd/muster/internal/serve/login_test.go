@@ -16,7 +16,12 @@ func TestLoginConfiguration(t *testing.T) {
 		cfg  config
 		want string
 	}{
-		{config{TrustedProxies: "10.0.0.0/8,192.0.2.1", ProxyProtocol: true, SMTP: "smtp://mail:25", SMTPFrom: "m@example.org"}, ""},
+		{config{
+			TrustedProxies: "10.0.0.0/8,192.0.2.1",
+			ProxyProtocol:  true,
+			SMTP:           "smtp://mail:25",
+			SMTPFrom:       "m@example.org",
+		}, ""},
 		{config{TrustedProxies: "nowhere"}, "trusted-proxies"},
 		{config{ProxyProtocol: true}, "needs --trusted-proxies"},
 		{config{SMTP: "smtps://mail:465", SMTPFrom: "m@example.org"}, ""},
@@ -25,7 +30,8 @@ func TestLoginConfiguration(t *testing.T) {
 		{config{SMTP: "smtp://mail:25"}, "smtp-from"},
 	} {
 		err := errors.Join(c.cfg.checkWeb(), c.cfg.checkLogin())
-		if (c.want == "" && err != nil) || !strings.Contains(fmt.Sprint(err), c.want) || strings.Contains(fmt.Sprint(err), "secret") {
+		if (c.want == "" && err != nil) || !strings.Contains(fmt.Sprint(err), c.want) ||
+			strings.Contains(fmt.Sprint(err), "secret") {
 			t.Errorf("%+v: %v", c.cfg, err)
 		}
 	}
@@ -68,7 +74,9 @@ func TestProxyProtocol(t *testing.T) {
 		if err != nil {
 			t.Fatal(err)
 		}
-		s := &http.Server{Handler: http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) { io.WriteString(w, r.RemoteAddr) })}
+		s := &http.Server{
+			Handler: http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) { io.WriteString(w, r.RemoteAddr) }),
+		}
 		t.Cleanup(func() { s.Close() })
 		go s.Serve(ln)
 		conn, err := net.Dial("tcp", ln.Addr().String())

@@ -13,7 +13,8 @@ import (
 	"github.com/wneessen/go-mail/smtp"
 )
 
-// mailServer sends mails by SMTP, with TLS from the start or by STARTTLS if the server offers it. It is safe for concurrent use.
+// mailServer sends mails by SMTP, with TLS from the start or by STARTTLS if the server offers it. It is safe for
+// concurrent use.
 type mailServer struct {
 	addr, user, from string
 	password         func() string // returns the current one
@@ -29,7 +30,8 @@ func (m *mailServer) Send(ctx context.Context, to, subject, text string) error {
 	return m.SendAll(ctx, "", []string{to}, subject, text)
 }
 
-// SendAll sends one mail to several addresses: to all or to none. id identifies the mail when it is sent again; it may be "".
+// SendAll sends one mail to several addresses: to all or to none. id identifies the mail when it is sent again; it may
+// be "".
 func (m *mailServer) SendAll(ctx context.Context, id string, to []string, subject, text string) error {
 	ctx, cancel := context.WithTimeout(ctx, mailTimeout)
 	defer cancel()
@@ -48,7 +50,8 @@ func (m *mailServer) SendAll(ctx context.Context, id string, to []string, subjec
 	return nil
 }
 
-// client returns a client whose connection closes when ctx ends. The library's own dialer watches ctx only until it has connected.
+// client returns a client whose connection closes when ctx ends. The library's own dialer watches ctx only until it has
+// connected.
 func (m *mailServer) client(ctx context.Context) (*mail.Client, error) {
 	host, _, err := net.SplitHostPort(m.addr)
 	if err != nil {
@@ -82,8 +85,8 @@ func (m *mailServer) client(ctx context.Context) (*mail.Client, error) {
 	return mail.NewClient(host, options...)
 }
 
-// mailLogin logs in with PLAIN, or with LOGIN if the server offers only that. The library's own choice compares the names of
-// mechanisms with regard to case, against RFC 4954.
+// mailLogin logs in with PLAIN, or with LOGIN if the server offers only that. The library's own choice compares the
+// names of mechanisms with regard to case, against RFC 4954.
 type mailLogin struct {
 	smtp.Auth
 	host, user, password string

@@ -149,7 +149,8 @@ func (p *fakeSMTP) takes(line string, say func(string), hear func() (string, boo
 	return true
 }
 
-// Mail is sent by TLS from the start and by STARTTLS, with the login that the server offers. Errors after its acceptance are ignored.
+// Mail is sent by TLS from the start and by STARTTLS, with the login that the server offers. Errors after its
+// acceptance are ignored.
 func TestMail(t *testing.T) {
 	for name, c := range map[string]struct {
 		server    fakeSMTP
@@ -170,7 +171,14 @@ func TestMail(t *testing.T) {
 		t.Run(name, func(t *testing.T) {
 			c.server.login = "muster/word"
 			p, trust := newFakeSMTP(t, c.server)
-			m := &mailServer{addr: p.ln.Addr().String(), user: "muster", password: func() string { return c.password }, from: "m@example.org", secure: c.server.direct, tls: trust}
+			m := &mailServer{
+				addr:     p.ln.Addr().String(),
+				user:     "muster",
+				password: func() string { return c.password },
+				from:     "m@example.org",
+				secure:   c.server.direct,
+				tls:      trust,
+			}
 			err := m.Send(t.Context(), "anna@example.org", "Hello", "text")
 			if (c.want == "" && err != nil) || (c.want != "" && (err == nil || !strings.Contains(err.Error(), c.want))) {
 				t.Errorf("%v, want %q", err, c.want)
@@ -192,8 +200,15 @@ func TestMail(t *testing.T) {
 // Neither PLAIN nor LOGIN sends the password without TLS or to a server with an invalid certificate.
 func TestMailNeverSendsThePasswordInClear(t *testing.T) {
 	p, _ := newFakeSMTP(t, fakeSMTP{auth: "LOGIN", direct: true, login: "muster/word"})
-	m := &mailServer{addr: p.ln.Addr().String(), user: "muster", password: func() string { return "word" }, from: "m@example.org", secure: true}
-	if err := m.Send(t.Context(), "anna@example.org", "Hello", "text"); err == nil || !strings.Contains(err.Error(), "certificate") {
+	m := &mailServer{
+		addr:     p.ln.Addr().String(),
+		user:     "muster",
+		password: func() string { return "word" },
+		from:     "m@example.org",
+		secure:   true,
+	}
+	if err := m.Send(t.Context(), "anna@example.org", "Hello", "text"); err == nil ||
+		!strings.Contains(err.Error(), "certificate") {
 		t.Errorf("an invalid certificate: %v", err)
 	}
 	if heard := <-p.heard; heard != "" {
@@ -203,11 +218,16 @@ func TestMailNeverSendsThePasswordInClear(t *testing.T) {
 		name string
 		tls  bool
 		want string
-	}{{"mail.example.org", false, "unencrypted"}, {"other.example.org", true, "wrong host name"}, {"mail.example.org", true, ""}} {
+	}{
+		{"mail.example.org", false, "unencrypted"},
+		{"other.example.org", true, "wrong host name"},
+		{"mail.example.org", true, ""},
+	} {
 		for _, mechanism := range []string{"PLAIN", "LOGIN"} {
 			a := &mailLogin{host: "mail.example.org", user: "muster", password: "word"}
 			_, first, err := a.Start(&smtp.ServerInfo{Name: c.name, TLS: c.tls, Auth: []string{mechanism}})
-			if (c.want == "" && err != nil) || (c.want != "" && (err == nil || !strings.Contains(err.Error(), c.want) || len(first) > 0)) {
+			if (c.want == "" && err != nil) ||
+				(c.want != "" && (err == nil || !strings.Contains(err.Error(), c.want) || len(first) > 0)) {
 				t.Errorf("%s, %+v: %q, %v", mechanism, c, first, err)
 			}
 		}
@@ -287,15 +307,18 @@ func TestMessageEncoding(t *testing.T) {
 	}()
 	m := &mailServer{addr: ln.Addr().String(), from: "Muster <muster@example.org>"}
 	text := "muster account confirm TOKEN\n.\nümläut " + strings.Repeat("x", 300)
-	if err := m.SendAll(t.Context(), "msg_1", []string{"anna@example.org", "ben@example.org"}, "Your account\r\nBcc: eve@example.org", text); err != nil {
+	if err := m.SendAll(t.Context(), "msg_1", []string{"anna@example.org", "ben@example.org"},
+		"Your account\r\nBcc: eve@example.org", text); err != nil {
 		t.Fatal(err)
 	}
 	letter := <-got
 	_, body, _ := strings.Cut(letter, "\n\n")
 	body, _, _ = strings.Cut(body, "\n.\n")
 	b, err := base64.StdEncoding.DecodeString(strings.ReplaceAll(body, "\n", ""))
-	if err != nil || string(b) != text || !strings.Contains(letter, "MAIL FROM:<muster@example.org>") || !strings.Contains(letter, "RCPT TO:<anna@example.org>") ||
-		!strings.Contains(letter, "RCPT TO:<ben@example.org>") || !strings.Contains(letter, "Message-ID: <msg_1@example.org>") || strings.Contains(letter, "\nBcc") {
+	if err != nil || string(b) != text || !strings.Contains(letter, "MAIL FROM:<muster@example.org>") ||
+		!strings.Contains(letter, "RCPT TO:<anna@example.org>") ||
+		!strings.Contains(letter, "RCPT TO:<ben@example.org>") ||
+		!strings.Contains(letter, "Message-ID: <msg_1@example.org>") || strings.Contains(letter, "\nBcc") {
 		t.Errorf("%v %s", err, letter)
 	}
 }

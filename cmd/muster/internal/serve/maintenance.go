@@ -80,7 +80,13 @@ func (d *duties) webhooks(ctx context.Context, lead *cluster.Lead) error {
 			return err
 		}
 	}
-	return webhook.New(webhook.Config{Store: lead, Sender: sender, Mail: mailer, Observer: d.metrics.observer(), Log: d.log.With("part", "webhooks", "term", lead.Term)}).Run(ctx)
+	return webhook.New(webhook.Config{
+		Store:    lead,
+		Sender:   sender,
+		Mail:     mailer,
+		Observer: d.metrics.observer(),
+		Log:      d.log.With("part", "webhooks", "term", lead.Term),
+	}).Run(ctx)
 }
 
 // runPipelines gives the steps of pipelines their turns, and calls their webhooks.
@@ -94,11 +100,16 @@ func (d *duties) runPipelines(ctx context.Context, lead *cluster.Lead) error {
 		defer sender.Close()
 		return sender.RunOnce(ctx, w, id)
 	}
-	return rollout.PipelineRunner{Store: lead, World: d.actionWorld(), Call: call, Log: d.log.With("part", "pipelines")}.Run(ctx)
+	return rollout.PipelineRunner{
+		Store: lead,
+		World: d.actionWorld(),
+		Call:  call,
+		Log:   d.log.With("part", "pipelines"),
+	}.Run(ctx)
 }
 
-// Logs are compacted every compactLogsEvery, and earlier once compactLogsFrom chunks are uncompressed: these take memory on each
-// node, and space in each snapshot.
+// Logs are compacted every compactLogsEvery, and earlier once compactLogsFrom chunks are uncompressed: these take
+// memory on each node, and space in each snapshot.
 const (
 	compactLogsEvery = 5 * time.Minute
 	compactLogsCheck = 5 * time.Second

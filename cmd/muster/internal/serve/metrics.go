@@ -36,7 +36,8 @@ type metrics struct {
 
 func newMetrics(m *server) *metrics {
 	all := &metrics{registry: prometheus.NewRegistry(), gauges: newGauges(m), log: m.log.With("part", "metrics")}
-	all.registry.MustRegister(all.gauges, collectors.NewGoCollector(), collectors.NewProcessCollector(collectors.ProcessCollectorOpts{}))
+	all.registry.MustRegister(all.gauges, collectors.NewGoCollector(),
+		collectors.NewProcessCollector(collectors.ProcessCollectorOpts{}))
 	if m.cfg.AdminListen != "" {
 		all.counters = newCounters(all.registry)
 	}
@@ -46,8 +47,10 @@ func newMetrics(m *server) *metrics {
 // handler serves the metrics. They are a few kilobytes, so compressing them would cost more than gathering.
 func (m *metrics) handler() http.Handler {
 	return promhttp.HandlerFor(m.registry, promhttp.HandlerOpts{
-		ErrorLog: slog.NewLogLogger(m.log.Handler(), slog.LevelWarn), ErrorHandling: promhttp.ContinueOnError,
-		DisableCompression: true, MaxRequestsInFlight: 8,
+		ErrorLog:            slog.NewLogLogger(m.log.Handler(), slog.LevelWarn),
+		ErrorHandling:       promhttp.ContinueOnError,
+		DisableCompression:  true,
+		MaxRequestsInFlight: 8,
 	})
 }
 
@@ -103,23 +106,31 @@ func newCounters(registry *prometheus.Registry) *counters {
 	}
 	short := []float64{.001, .0025, .005, .01, .025, .05, .1, .25, .5, 1, 2.5, 10}
 	requestTimes := prometheus.NewHistogramVec(prometheus.HistogramOpts{
-		Name: "muster_http_request_duration_seconds", Help: "Time to answer requests of the API that wait for nothing.", Buckets: short,
+		Name:    "muster_http_request_duration_seconds",
+		Help:    "Time to answer requests of the API that wait for nothing.",
+		Buckets: short,
 	}, []string{"kind"})
 	registry.MustRegister(requestTimes)
 	c := &counters{
-		requests:    counter("muster_http_requests_total", "Requests of the API by group of routes and class of status.", "group", "class"),
-		limits:      counter("muster_limit_reached_total", "Requests that were refused with 429, by limit.", "limit"),
-		changes:     counter("muster_changes_finished_total", "Changes that ended while this node led.", "result"),
-		deliveries:  counter("muster_deliveries_total", "Attempts to send to webhooks and notification channels.", "result"),
-		reads:       requestTimes.WithLabelValues("read"),
-		writes:      requestTimes.WithLabelValues("write"),
-		commits:     histogram("muster_raft_commit_duration_seconds", "Time from proposing a commit until the leader has applied it.", short),
-		syncs:       histogram("muster_raft_fsync_duration_seconds", "Time to write and flush a batch of log entries.", short),
-		changeTimes: histogram("muster_change_duration_seconds", "Time from the order of a change to its end.", []float64{.1, .5, 1, 5, 15, 60, 300, 900, 3600}),
+		requests: counter("muster_http_requests_total",
+			"Requests of the API by group of routes and class of status.", "group", "class"),
+		limits:     counter("muster_limit_reached_total", "Requests that were refused with 429, by limit.", "limit"),
+		changes:    counter("muster_changes_finished_total", "Changes that ended while this node led.", "result"),
+		deliveries: counter("muster_deliveries_total", "Attempts to send to webhooks and notification channels.", "result"),
+		reads:      requestTimes.WithLabelValues("read"),
+		writes:     requestTimes.WithLabelValues("write"),
+		commits: histogram("muster_raft_commit_duration_seconds",
+			"Time from proposing a commit until the leader has applied it.", short),
+		syncs: histogram("muster_raft_fsync_duration_seconds",
+			"Time to write and flush a batch of log entries.", short),
+		changeTimes: histogram("muster_change_duration_seconds", "Time from the order of a change to its end.",
+			[]float64{.1, .5, 1, 5, 15, 60, 300, 900, 3600}),
 	}
 	// A series that appears with a value above 0 has no increase for Prometheus.
 	for vector, values := range map[*prometheus.CounterVec][]string{
-		c.limits: api.LimitNames(), c.changes: {"succeeded", "failed", "canceled"}, c.deliveries: {"succeeded", "failed"},
+		c.limits:     api.LimitNames(),
+		c.changes:    {"succeeded", "failed", "canceled"},
+		c.deliveries: {"succeeded", "failed"},
 	} {
 		for _, value := range values {
 			vector.WithLabelValues(value)
@@ -170,7 +181,8 @@ func (c *counters) Delivered(ok bool) {
 	}
 }
 
-// countChanges is a duty that counts the changes that end. It follows the events, since changes end in many rules and on any node.
+// countChanges is a duty that counts the changes that end. It follows the events, since changes end in many rules and
+// on any node.
 func (m *metrics) countChanges(ctx context.Context, _ *cluster.Lead, n *cluster.Node) error {
 	if m.counters == nil {
 		<-ctx.Done()
@@ -243,7 +255,9 @@ type peerExpiry struct{ first atomic.Pointer[time.Time] }
 func (p *peerExpiry) tlsConfig() *tls.Config {
 	return &tls.Config{VerifyConnection: func(s tls.ConnectionState) error {
 		if len(s.VerifiedChains) > 0 {
-			p.first.Store(&slices.MinFunc(s.VerifiedChains[0], func(a, b *x509.Certificate) int { return a.NotAfter.Compare(b.NotAfter) }).NotAfter)
+			p.first.Store(&slices.MinFunc(s.VerifiedChains[0], func(a, b *x509.Certificate) int {
+				return a.NotAfter.Compare(b.NotAfter)
+			}).NotAfter)
 		}
 		return nil
 	}}

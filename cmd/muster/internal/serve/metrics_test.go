@@ -13,11 +13,15 @@ import (
 func TestServerWithoutCoreHasGaugesAndCountsOnlyWithAdminListen(t *testing.T) {
 	t.Parallel()
 	for _, address := range []string{"", ":8003"} {
-		m := newMetrics(&server{cfg: config{AdminListen: address, Data: t.TempDir(), version: "1.2.3"}, log: slog.New(slog.DiscardHandler)})
+		m := newMetrics(&server{
+			cfg: config{AdminListen: address, Data: t.TempDir(), version: "1.2.3"},
+			log: slog.New(slog.DiscardHandler),
+		})
 		b, err := m.text()
 		text := string(b)
 		counts := address != ""
-		if err != nil || !strings.Contains(text, "\nmuster_cluster_has_leader 0\n") || !strings.Contains(text, `muster_build_info{version="1.2.3"} 1`) {
+		if err != nil || !strings.Contains(text, "\nmuster_cluster_has_leader 0\n") ||
+			!strings.Contains(text, `muster_build_info{version="1.2.3"} 1`) {
 			t.Errorf("--admin-listen %q: %v\n%s", address, err, text)
 		}
 		if (m.observer() != nil) != counts || strings.Contains(text, "muster_raft_fsync_duration_seconds") != counts {

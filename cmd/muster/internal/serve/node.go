@@ -25,8 +25,8 @@ import (
 	"github.com/muster-hq/muster/fsm/rules/orchestrate"
 )
 
-// server is one node in this process. Its ports stay open as long as it runs; the core behind them is replaced when the node joins
-// another cluster.
+// server is one node in this process. Its ports stay open as long as it runs; the core behind them is replaced when the
+// node joins another cluster.
 type server struct {
 	cfg config
 	log *slog.Logger
@@ -89,7 +89,8 @@ func openServer(ctx context.Context, cfg config, log *slog.Logger) (_ *server, e
 		return nil, err
 	}
 	if cfg.passwordsInClear(m.httpLn.Addr()) {
-		log.Warn("passwords cross the network in clear: give the REST API a certificate (--http-cert, --http-key), or put a proxy with TLS in front and give its address (--public-url https://...)",
+		log.Warn("passwords cross the network in clear: give the REST API a certificate (--http-cert, --http-key), "+
+			"or put a proxy with TLS in front and give its address (--public-url https://...)",
 			"http", m.httpLn.Addr().String())
 	}
 	if err := m.listenBus(); err != nil {
@@ -135,7 +136,8 @@ func (m *server) serveOn() error {
 	return m.http.ServeTLS(m.httpLn, "", "")
 }
 
-// serve answers a request. While the server drains, it closes connections after the response, so that none is cut off later.
+// serve answers a request. While the server drains, it closes connections after the response, so that none is cut off
+// later.
 func (m *server) serve(w http.ResponseWriter, r *http.Request) {
 	if m.draining.Load() {
 		w.Header().Set("Connection", "close")
@@ -217,7 +219,8 @@ func (c config) readTokenFile() ([]byte, error) {
 	}
 	text = bytes.TrimSpace(text)
 	if len(text) == 0 {
-		return nil, fmt.Errorf("the token file %s is empty: it must hold the join token, or with --bootstrap-expect the shared secret", c.TokenFile)
+		return nil, fmt.Errorf(
+			"the token file %s is empty: it must hold the join token, or with --bootstrap-expect the shared secret", c.TokenFile)
 	}
 	return text, nil
 }
@@ -236,11 +239,12 @@ func (c config) isMember() bool {
 // leftFile exists if the directory's node left its cluster.
 func (c config) leftFile() string { return filepath.Join(c.clusterDir(), "left") }
 
-// prepareDataDir refuses the directory of a node that left its cluster. After a crash during a join it either completes the join or restores
-// the previous state.
+// prepareDataDir refuses the directory of a node that left its cluster. After a crash during a join it either completes
+// the join or restores the previous state.
 func (c config) prepareDataDir() error {
 	if b, err := os.ReadFile(c.leftFile()); err == nil {
-		return fmt.Errorf("this node left its cluster at %s, or was removed then: delete its directory %s to join again or to start from scratch, or choose another with --data",
+		return fmt.Errorf("this node left its cluster at %s, or was removed then: "+
+			"delete its directory %s to join again or to start from scratch, or choose another with --data",
 			strings.TrimSpace(string(b)), c.clusterDir())
 	}
 	if _, err := os.Stat(c.preJoinDir()); err != nil {
@@ -267,11 +271,32 @@ func (m *server) openCore(ctx context.Context, boot cluster.Bootstrap) (*core, e
 	autopilot := m.cfg.Autopilot
 	autopilot.KeepDead = !m.cfg.RemoveDead
 	n, err := cluster.Open(ctx, cluster.Config{
-		Name: m.cfg.Name, DataDir: m.cfg.clusterDir(), ClusterAddr: m.cfg.Cluster, ClusterAdvertise: m.cfg.advertised(m.cfg.Cluster),
-		GossipAddr: m.cfg.Gossip, GossipAdvertise: m.cfg.advertised(m.cfg.Gossip), APIAddr: m.cfg.advertised(m.httpLn.Addr().String()),
-		Version: m.cfg.version, Tables: orchestrate.Tables(), Bootstrap: boot, Duties: duties.list(), HandleQuery: duties.answer, Log: m.log.With("part", "cluster"), RaftStore: m.cfg.RaftStore,
-		Autopilot: autopilot, Timing: cluster.Timing{Multiplier: m.cfg.RaftMultiplier, SnapshotBytes: uint64(m.cfg.RaftSnapshotMiB) << 20}, CertLife: m.cfg.CertificateLife, GossipKeyLife: m.cfg.GossipKeyLife, Detail: func() string { return busState(hubs.Load(), m.cfg.Bus) },
-		Warnings: m.warnings, APICertExpires: m.pair.expires, HandleMemberQuery: m.answerMember, Observer: m.metrics.observer(),
+		Name:             m.cfg.Name,
+		DataDir:          m.cfg.clusterDir(),
+		ClusterAddr:      m.cfg.Cluster,
+		ClusterAdvertise: m.cfg.advertised(m.cfg.Cluster),
+		GossipAddr:       m.cfg.Gossip,
+		GossipAdvertise:  m.cfg.advertised(m.cfg.Gossip),
+		APIAddr:          m.cfg.advertised(m.httpLn.Addr().String()),
+		Version:          m.cfg.version,
+		Tables:           orchestrate.Tables(),
+		Bootstrap:        boot,
+		Duties:           duties.list(),
+		HandleQuery:      duties.answer,
+		Log:              m.log.With("part", "cluster"),
+		RaftStore:        m.cfg.RaftStore,
+		Autopilot:        autopilot,
+		Timing: cluster.Timing{
+			Multiplier:    m.cfg.RaftMultiplier,
+			SnapshotBytes: uint64(m.cfg.RaftSnapshotMiB) << 20,
+		},
+		CertLife:          m.cfg.CertificateLife,
+		GossipKeyLife:     m.cfg.GossipKeyLife,
+		Detail:            func() string { return busState(hubs.Load(), m.cfg.Bus) },
+		Warnings:          m.warnings,
+		APICertExpires:    m.pair.expires,
+		HandleMemberQuery: m.answerMember,
+		Observer:          m.metrics.observer(),
 	})
 	if err != nil {
 		return nil, err
@@ -296,13 +321,32 @@ func (m *server) openCore(ctx context.Context, boot cluster.Bootstrap) (*core, e
 		return nil, errors.Join(err, c.shutdown(ctx))
 	}
 	rest, err := api.New(api.Config{
-		Login: login, Origins: list(m.cfg.Origins), Store: n, Log: m.log.With("part", "api"), Cluster: clusterAPI{m, n}, Snapshots: snapshotAPI{n}, EnrollToken: m.cfg.enrollTokens().CreateEnrollToken,
-		Hooks: webhook.NewSender(allow), Agents: agentAPI{n}, AgentBinary: dispatch.NewBinaries(m.cfg.AgentPackages).Find,
+		Login:       login,
+		Origins:     list(m.cfg.Origins),
+		Store:       n,
+		Log:         m.log.With("part", "api"),
+		Cluster:     clusterAPI{m, n},
+		Snapshots:   snapshotAPI{n},
+		EnrollToken: m.cfg.enrollTokens().CreateEnrollToken,
+		Hooks:       webhook.NewSender(allow),
+		Agents:      agentAPI{n},
+		AgentBinary: dispatch.NewBinaries(m.cfg.AgentPackages).Find,
 		LiveOutput:  agentAPI{n}.live,
 		Discovery:   discoveryAPI{n, m.cfg.enrollTokens(), installs},
-		InstallLine: installs.line, Views: views.OwnProgram(), Fleet: &duties.fleet, Observer: m.metrics.observer(),
-		Machines: machines, Platforms: machines, Consoles: consoleAPI{machines, n}, Sessions: sessions,
-		Ready: func(context.Context) error { return m.ready(n) }, Votes: n.CheckVoter, Leads: n.IsLeader, Age: n.Age, Stop: m.stopping(run), PublicURL: m.cfg.PublicURL,
+		InstallLine: installs.line,
+		Views:       views.OwnProgram(),
+		Fleet:       &duties.fleet,
+		Observer:    m.metrics.observer(),
+		Machines:    machines,
+		Platforms:   machines,
+		Consoles:    consoleAPI{machines, n},
+		Sessions:    sessions,
+		Ready:       func(context.Context) error { return m.ready(n) },
+		Votes:       n.CheckVoter,
+		Leads:       n.IsLeader,
+		Age:         n.Age,
+		Stop:        m.stopping(run),
+		PublicURL:   m.cfg.PublicURL,
 	})
 	if err != nil {
 		return nil, errors.Join(err, c.shutdown(ctx))
@@ -335,7 +379,8 @@ func (m *server) openCore(ctx context.Context, boot cluster.Bootstrap) (*core, e
 	return c, nil
 }
 
-// stopping returns a context that ends when the server begins to stop or the core does. Then blocking requests are answered.
+// stopping returns a context that ends when the server begins to stop or the core does. Then blocking requests are
+// answered.
 func (m *server) stopping(core context.Context) context.Context {
 	ctx, cancel := context.WithCancel(core)
 	context.AfterFunc(m.run, cancel)
@@ -379,7 +424,8 @@ func notReady() *http.Handler {
 	return &h
 }
 
-// advertised returns the address at which others reach a listener: --advertise with its port, or "" if --advertise is not set.
+// advertised returns the address at which others reach a listener: --advertise with its port, or "" if --advertise is
+// not set.
 func (c config) advertised(listen string) string {
 	if c.Advertise == "" {
 		return ""
@@ -406,8 +452,8 @@ func busState(h *hub.Hub, broker string) string {
 	return fmt.Sprintf("hub: %d connections, %d queues", s.Connections, s.Queues)
 }
 
-// drain reports that the node is not ready, keeps serving while load balancers notice, and hands leadership over. A node that is alone or
-// has failed skips this.
+// drain reports that the node is not ready, keeps serving while load balancers notice, and hands leadership over. A
+// node that is alone or has failed skips this.
 func (m *server) drain() {
 	m.draining.Store(true)
 	m.mu.Lock()

@@ -94,7 +94,8 @@ func TestRecentLogIsBoundedAndKeepsWarnings(t *testing.T) {
 	}
 	all, problems := l.recent.get()
 	first, _, _ := bytes.Cut(all, []byte("\n"))
-	if len(all) < recentBytes-2000 || len(all) > 2*recentBytes || !json.Valid(first) || !bytes.HasSuffix(all, []byte(":2999}\n")) {
+	if len(all) < recentBytes-2000 || len(all) > 2*recentBytes || !json.Valid(first) ||
+		!bytes.HasSuffix(all, []byte(":2999}\n")) {
 		t.Errorf("%d bytes are kept, from %.80s", len(all), first)
 	}
 	if bytes.Count(problems, []byte("\n")) != 1 || !bytes.Contains(problems, []byte("an early warning")) {
@@ -111,7 +112,8 @@ func TestLogThatDoesNotFitIntoAResponseLosesItsOldestLines(t *testing.T) {
 	if err != nil || len(compressed) > maxAnswer {
 		t.Fatalf("%d bytes, %v", len(compressed), err)
 	}
-	if end, err := decompressFile(compressed); err != nil || len(end) < recentBytes/2 || end[0] != '"' || !bytes.HasSuffix(log.Bytes(), end) {
+	if end, err := decompressFile(compressed); err != nil || len(end) < recentBytes/2 ||
+		end[0] != '"' || !bytes.HasSuffix(log.Bytes(), end) {
 		t.Errorf("%d bytes are left, %v", len(end), err)
 	}
 }
@@ -121,7 +123,8 @@ func TestSecretsInLogsAndSettingsAreMasked(t *testing.T) {
 	slog.New(slog.NewJSONHandler(&log, nil)).Warn("failed", "token", `a"hush`, "clientSecret", "hush",
 		"error", `Post "https://hooks.example.org/T0/hush?key=hush": amqp://user:hu/sh@hush@broker:5672 refused`)
 	masked := maskSecrets(log.Bytes())
-	if !json.Valid(masked) || bytes.Contains(masked, []byte("hu")) || !bytes.Contains(masked, []byte(`hooks.example.org/...\": amqp://(secret) refused`)) {
+	if !json.Valid(masked) || bytes.Contains(masked, []byte("hu")) ||
+		!bytes.Contains(masked, []byte(`hooks.example.org/...\": amqp://(secret) refused`)) {
 		t.Errorf("the log is %s", masked)
 	}
 	shown := config{Bus: "amqps://user:hush@hush@broker/vhost?password=hush", Name: "n1"}.shownSettings()

@@ -16,13 +16,18 @@ import (
 )
 
 const platformAllowHelp = "what platforms may use besides public addresses: private networks like 10.1.0.0/16, or local for the node's own " +
-	"libvirt, all addresses and all programs, or pxe for machines that boot from the network, or program.NAME for a program of --driver-dir; acme=local allows it to one organization only; separated by commas"
+	"libvirt, all addresses and all programs, or pxe for machines that boot from the network, " +
+	"or program.NAME for a program of --driver-dir; acme=local allows it to one organization only; separated by commas"
 
 // realDrivers returns the drivers of an ordinary server.
 func realDrivers() map[string]drivers.Driver {
 	hypervisors := libvirt.New()
 	return map[string]drivers.Driver{
-		model.FreeDriver: free.Driver{}, libvirt.Class: hypervisors, model.AgentDriver: libvirt.AgentDriver{Driver: hypervisors}, ec2.Class: ec2.New(), pxe.Class: pxe.New(),
+		model.FreeDriver:  free.Driver{},
+		libvirt.Class:     hypervisors,
+		model.AgentDriver: libvirt.AgentDriver{Driver: hypervisors},
+		ec2.Class:         ec2.New(),
+		pxe.Class:         pxe.New(),
 	}
 }
 
@@ -62,7 +67,8 @@ func (c *config) platformReach(organization string) (reach drivers.Reach, err er
 		switch {
 		case entry == "":
 		case err != nil && what != "local" && what != "pxe" && !isProgram, named && name == "":
-			return drivers.Reach{}, fmt.Errorf("--platform-allow %q: give local, pxe, program.NAME, a network like 10.1.0.0/16 or an address, optionally after ORGANIZATION=", entry)
+			return drivers.Reach{}, fmt.Errorf("--platform-allow %q: give local, pxe, program.NAME, "+
+				"a network like 10.1.0.0/16 or an address, optionally after ORGANIZATION=", entry)
 		case name != organization:
 		case what == "local":
 			reach.Local = true

@@ -7,19 +7,23 @@ import (
 )
 
 func TestPlatformsReachOnlyWhatTheOperatorAllows(t *testing.T) {
-	c, err := loaded(t, "name: n1\nplatform-allow: 10.1.2.3/16, my lab=local, acme=192.168.7.20, acme=program.lxd, acme=pxe\n")
+	c, err := loaded(t,
+		"name: n1\nplatform-allow: 10.1.2.3/16, my lab=local, acme=192.168.7.20, acme=program.lxd, acme=pxe\n")
 	if err != nil {
 		t.Fatal(err)
 	}
 	for organization, want := range map[string]string{
-		"my lab": "{true false [10.1.0.0/16] [] false}", "acme": "{false false [10.1.0.0/16 192.168.7.20/32] [program.lxd] true}", "other": "{false false [10.1.0.0/16] [] false}",
+		"my lab": "{true false [10.1.0.0/16] [] false}",
+		"acme":   "{false false [10.1.0.0/16 192.168.7.20/32] [program.lxd] true}",
+		"other":  "{false false [10.1.0.0/16] [] false}",
 	} {
 		if got := fmt.Sprint(c.reachOf(organization)); got != want {
 			t.Errorf("%s reaches %s, want %s", organization, got, want)
 		}
 	}
 	for _, bad := range []string{"all", "=local", "acme=", "acme=example.org", "program."} {
-		if _, err := loaded(t, "name: n1\n", "--platform-allow", bad); err == nil || !strings.Contains(err.Error(), "--platform-allow") {
+		if _, err := loaded(t, "name: n1\n", "--platform-allow", bad); err == nil ||
+			!strings.Contains(err.Error(), "--platform-allow") {
 			t.Errorf("%q: %v", bad, err)
 		}
 	}
@@ -27,7 +31,8 @@ func TestPlatformsReachOnlyWhatTheOperatorAllows(t *testing.T) {
 
 func TestWrongOptionsOfPXEAreNamed(t *testing.T) {
 	for _, bad := range [][]string{
-		{"--pxe-listen", ":8069"}, {"--pxe-listen", "0.0.0.0:8069"}, {"--pxe-listen", "10.0.0.5"}, {"--pxe-listen", "[::1]:8069"}, {"--pxe-dhcp", "on"}, {"--pxe-dhcp", "proxy"},
+		{"--pxe-listen", ":8069"}, {"--pxe-listen", "0.0.0.0:8069"}, {"--pxe-listen", "10.0.0.5"},
+		{"--pxe-listen", "[::1]:8069"}, {"--pxe-dhcp", "on"}, {"--pxe-dhcp", "proxy"},
 	} {
 		if _, err := loaded(t, "name: n1\n", bad...); err == nil || !strings.Contains(err.Error(), bad[0]) {
 			t.Errorf("%q: %v", bad, err)

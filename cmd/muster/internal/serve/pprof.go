@@ -10,8 +10,8 @@ import (
 	"time"
 )
 
-// isLoopback reports whether an address is reachable from this machine only. Profiles show the memory of the process and
-// need no login, so they are served nowhere else.
+// isLoopback reports whether an address is reachable from this machine only. Profiles show the memory of the process
+// and need no login, so they are served nowhere else.
 func isLoopback(addr string) bool {
 	host, _, err := net.SplitHostPort(addr)
 	if err != nil {

@@ -10,7 +10,14 @@ import (
 )
 
 func TestProfilesAreServedOnTheLoopbackOnly(t *testing.T) {
-	for addr, ok := range map[string]bool{"127.0.0.1:6060": true, "[::1]:0": true, "localhost:6060": true, ":6060": false, "10.0.0.1:6060": false, "0.0.0.0:6060": false} {
+	for addr, ok := range map[string]bool{
+		"127.0.0.1:6060": true,
+		"[::1]:0":        true,
+		"localhost:6060": true,
+		":6060":          false,
+		"10.0.0.1:6060":  false,
+		"0.0.0.0:6060":   false,
+	} {
 		if isLoopback(addr) != ok {
 			t.Errorf("isLoopback(%q) is %v", addr, !ok)
 		}

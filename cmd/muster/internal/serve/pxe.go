@@ -15,9 +15,12 @@ import (
 type pxeConfig struct{ Listen, DHCP, Dir string }
 
 func (c *pxeConfig) define(s *settings) {
-	s.StringVar(&c.Listen, "pxe-listen", "", "serve machines that boot from the network: HTTP at this IPv4 address and port, like 10.0.0.5:8069, and TFTP at its port 69 (default: off)")
-	s.StringVar(&c.DHCP, "pxe-dhcp", "off", "proxy: name this node to machines that boot from the network of --pxe-listen, beside the DHCP server that gives them addresses; off: that server names it")
-	s.StringVar(&c.Dir, "ipxe-dir", "/usr/lib/ipxe", "`directory` with iPXE's "+pxe.BIOSFile+" and "+pxe.UEFIFile+", for --pxe-listen, and "+pxe.ISOFile+", for /gpxe")
+	s.StringVar(&c.Listen, "pxe-listen", "", "serve machines that boot from the network: "+
+		"HTTP at this IPv4 address and port, like 10.0.0.5:8069, and TFTP at its port 69 (default: off)")
+	s.StringVar(&c.DHCP, "pxe-dhcp", "off", "proxy: name this node to machines that boot from the network of "+
+		"--pxe-listen, beside the DHCP server that gives them addresses; off: that server names it")
+	s.StringVar(&c.Dir, "ipxe-dir", "/usr/lib/ipxe",
+		"`directory` with iPXE's "+pxe.BIOSFile+" and "+pxe.UEFIFile+", for --pxe-listen, and "+pxe.ISOFile+", for /gpxe")
 	s.check(c.check)
 }
 
@@ -25,7 +28,8 @@ func (c *pxeConfig) check() error {
 	at, err := netip.ParseAddrPort(c.Listen)
 	switch {
 	case c.Listen != "" && (err != nil || !at.Addr().Is4() || at.Addr().IsUnspecified() || at.Port() == 0):
-		return fmt.Errorf("--pxe-listen %q: give this node's IPv4 address in the machines' network and a port, like 10.0.0.5:8069", c.Listen)
+		return fmt.Errorf(
+			"--pxe-listen %q: give this node's IPv4 address in the machines' network and a port, like 10.0.0.5:8069", c.Listen)
 	case c.DHCP != "off" && c.DHCP != "proxy":
 		return fmt.Errorf("--pxe-dhcp %q: give off or proxy", c.DHCP)
 	case c.DHCP == "proxy" && c.Listen == "":
@@ -41,7 +45,10 @@ func (m *server) serveBoot(ctx context.Context, c *core, machines provision.Driv
 		return nil
 	}
 	service, err := pxe.Listen(pxe.ServiceConfig{
-		Address: netip.MustParseAddrPort(cfg.Listen), ProxyDHCP: cfg.DHCP == "proxy", Dir: cfg.Dir, Log: m.log.With("part", "pxe"),
+		Address:   netip.MustParseAddrPort(cfg.Listen),
+		ProxyDHCP: cfg.DHCP == "proxy",
+		Dir:       cfg.Dir,
+		Log:       m.log.With("part", "pxe"),
 		Script: func(ctx context.Context, r drivers.BootRequest) ([]byte, error) {
 			return machines.BootScript(ctx, c.cluster, r)
 		},

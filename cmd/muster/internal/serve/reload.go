@@ -12,8 +12,8 @@ import (
 	"github.com/muster-hq/muster/cluster/backup"
 )
 
-// secretFile is a file with a secret. It is read at each use, so it can be replaced while the node runs. While it is invalid, the
-// previous secret stays in use. It is safe for concurrent use.
+// secretFile is a file with a secret. It is read at each use, so it can be replaced while the node runs. While it is
+// invalid, the previous secret stays in use. It is safe for concurrent use.
 type secretFile struct {
 	flag, path string
 	check      func(secret string) error // may be nil

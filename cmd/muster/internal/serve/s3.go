@@ -28,15 +28,18 @@ const (
 
 func (c *s3Config) define(s *settings) {
 	defaults := s3Config{Every: time.Hour, Keep: 168}
-	s.StringVar(&c.URL, "backup-url", "", "bucket of S3 to which the leader uploads encrypted snapshots, the same on all nodes: https://HOST/BUCKET[/PREFIX] (default: none)")
-	s.StringVar(&c.CredentialsFile, "backup-credentials-file", "", "`file` with aws_access_key_id and aws_secret_access_key for --backup-url, like ~/.aws/credentials")
+	s.StringVar(&c.URL, "backup-url", "", "bucket of S3 to which the leader uploads encrypted snapshots, "+
+		"the same on all nodes: https://HOST/BUCKET[/PREFIX] (default: none)")
+	s.StringVar(&c.CredentialsFile, "backup-credentials-file", "",
+		"`file` with aws_access_key_id and aws_secret_access_key for --backup-url, like ~/.aws/credentials")
 	s.StringVar(&c.Region, "backup-region", "", "region of that bucket (default: as its host name or the server says)")
 	s.duration(&c.Every, "backup-every", defaults.Every, time.Second, 0, "interval of backups to S3")
 	s.number(&c.Keep, "backup-keep", defaults.Keep, 0, 0, "how many backups to keep in S3; 0 deletes none")
 	s.check(func() error {
 		if c.URL == "" {
 			if *c != defaults {
-				return errors.New("--backup-credentials-file, --backup-region, --backup-every and --backup-keep need --backup-url: without it nothing is uploaded")
+				return errors.New("--backup-credentials-file, --backup-region, --backup-every and --backup-keep need " +
+					"--backup-url: without it nothing is uploaded")
 			}
 			return nil
 		}
@@ -66,7 +69,14 @@ func (c s3Config) last(r state.Reader) model.BackupRow {
 
 func (c s3Config) status(r state.Reader) spec.Backup {
 	last := c.last(r)
-	b := spec.Backup{Target: "s3", Location: last.URL, EverySeconds: c.Every.Seconds(), File: last.Object, Bytes: last.Bytes, Error: last.Error}
+	b := spec.Backup{
+		Target:       "s3",
+		Location:     last.URL,
+		EverySeconds: c.Every.Seconds(),
+		File:         last.Object,
+		Bytes:        last.Bytes,
+		Error:        last.Error,
+	}
 	if !last.Time.IsZero() {
 		b.Time = model.FormatTime(last.Time)
 	}
@@ -80,11 +90,13 @@ func (c s3Config) warnings(r state.Reader, now time.Time) []string {
 	}
 	switch last := c.last(r); {
 	case last.Failed:
-		return []string{fmt.Sprintf("the backup to S3 failed at %s, and will be retried: %s", timeText(last.Tried), last.Error)}
+		return []string{fmt.Sprintf("the backup to S3 failed at %s, and will be retried: %s",
+			timeText(last.Tried), last.Error)}
 	case last.Error != "":
 		return []string{"old backups in S3 were not deleted: " + last.Error}
 	case !last.Tried.IsZero() && now.Sub(last.Tried) > c.Every+uploadTimeout:
-		return []string{fmt.Sprintf("no backup to S3 was tried since %s: give the leader the same --backup-url as this node", timeText(last.Tried))}
+		return []string{fmt.Sprintf("no backup to S3 was tried since %s: give the leader the same --backup-url as this node",
+			timeText(last.Tried))}
 	}
 	return nil
 }
@@ -123,7 +135,10 @@ func (d *duties) uploadBackups(ctx context.Context, lead *cluster.Lead, n *clust
 			return nil
 		}
 		// An error must not restart the duty, which would upload again at once.
-		err := lead.Update(ctx, func(tx *state.Tx) error { row := last; return state.Put(tx, &row) })
+		err := lead.Update(ctx, func(tx *state.Tx) error {
+			row := last
+			return state.Put(tx, &row)
+		})
 		if err != nil && ctx.Err() == nil {
 			d.log.Error("the result of a backup to S3 was not recorded", "error", err)
 		}

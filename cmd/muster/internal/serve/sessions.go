@@ -20,8 +20,13 @@ func (m *server) serveSessions(ctx context.Context, c *core, streams *stream.Swi
 	n := c.cluster
 	dir := filepath.Join(m.cfg.Data, "recordings")
 	relay, err := session.New(session.Config{
-		Store: n, Log: m.log.With("part", "sessions"), Node: n.Name(), Dir: dir, Limit: int64(m.cfg.RecordingMiB) << 20,
-		DialNode: n.DialRecordings, Members: func() map[string]bool { return liveMembers(n) },
+		Store:    n,
+		Log:      m.log.With("part", "sessions"),
+		Node:     n.Name(),
+		Dir:      dir,
+		Limit:    int64(m.cfg.RecordingMiB) << 20,
+		DialNode: n.DialRecordings,
+		Members:  func() map[string]bool { return liveMembers(n) },
 		DiskFull: func() bool {
 			free, total, err := storage.DiskSpace(dir)
 			return err == nil && free < min(256<<20, total/20)
@@ -40,7 +45,8 @@ func (m *server) serveSessions(ctx context.Context, c *core, streams *stream.Swi
 	return relay, err
 }
 
-// abortedOnClose is a stream that delivers nothing after Close, so that a session ends even if its machine does not read.
+// abortedOnClose is a stream that delivers nothing after Close, so that a session ends even if its machine does not
+// read.
 type abortedOnClose struct{ *framed.Conn }
 
 // Close implements net.Conn.

@@ -17,8 +17,8 @@ import (
 	"github.com/muster-hq/muster/fsm/model/ordered"
 )
 
-// settings are the definitions of a configuration. Each setting is a flag, an environment variable (MUSTER_ and the flag's name in
-// upper case, with underscores) and a key of the configuration file.
+// settings are the definitions of a configuration. Each setting is a flag, an environment variable (MUSTER_ and the
+// flag's name in upper case, with underscores) and a key of the configuration file.
 type settings struct {
 	*pflag.FlagSet
 	checks []func() error
@@ -75,8 +75,8 @@ func (s *settings) address(p *string, name, value, help string) {
 	})
 }
 
-// load sets the flags that the command line leaves out: from the environment, else from the configuration file. Then it validates
-// all values.
+// load sets the flags that the command line leaves out: from the environment, else from the configuration file. Then it
+// validates all values.
 func (s *settings) load(file string) error {
 	values, err := readSettings(file)
 	if err != nil {
@@ -108,7 +108,8 @@ func (s *settings) load(file string) error {
 		}
 	})
 	for name, node := range values {
-		errs = append(errs, fmt.Errorf("configuration %s, line %d: there is no setting %q; the keys are the names of the flags in muster server --help", file, node.Line, name))
+		errs = append(errs,
+			fmt.Errorf("configuration %s, line %d: there is no setting %q; the keys are the names of the flags in muster server --help", file, node.Line, name))
 	}
 	if len(errs) > 0 {
 		return errors.Join(errs...)
@@ -181,5 +182,6 @@ func isAddress(s string) bool {
 // isRoot reports whether text is an http or https URL without credentials, query or fragment.
 func isRoot(text string) bool {
 	u, err := url.Parse(text)
-	return err == nil && (u.Scheme == "http" || u.Scheme == "https") && u.Host != "" && u.User == nil && u.RawQuery == "" && u.Fragment == ""
+	return err == nil && (u.Scheme == "http" || u.Scheme == "https") && u.Host != "" &&
+		u.User == nil && u.RawQuery == "" && u.Fragment == ""
 }

@@ -35,8 +35,10 @@ func (s snapshotAPI) Restore(ctx context.Context, id string, keys []byte, r io.R
 	if err := s.n.RestoreSealed(ctx, r, ring); err != nil {
 		return err
 	}
-	if err := errors.Join(agents.RememberSecrets(ctx, s.n, s.n.Local(), ring), s.n.RememberBusAuthorities(ctx, ring)); err != nil {
-		return model.Errorf(model.Unknown, "the snapshot was restored, but agents with newer keys may not return: restore it again: %v", err)
+	if err := errors.Join(agents.RememberSecrets(ctx, s.n, s.n.Local(), ring),
+		s.n.RememberBusAuthorities(ctx, ring)); err != nil {
+		return model.Errorf(model.Unknown,
+			"the snapshot was restored, but agents with newer keys may not return: restore it again: %v", err)
 	}
 	return nil
 }

@@ -15,8 +15,10 @@ import (
 	"github.com/muster-hq/muster/internal/limits"
 )
 
-const publicStreamHelp = "with --bus: addresses at which agents reach the nodes for sessions and hypervisors, like tls://muster.example.org:5673, " +
-	"separated by commas; the node then listens for them at --bus-listen (default: none; without --bus, agents use the addresses of their hubs)"
+const publicStreamHelp = "with --bus: addresses at which agents reach the nodes for sessions and hypervisors, " +
+	"like tls://muster.example.org:5673, " +
+	"separated by commas; the node then listens for them at --bus-listen (default: none; " +
+	"without --bus, agents use the addresses of their hubs)"
 
 // streamAddresses returns HOST:PORT of each --public-stream-url.
 func (c *config) streamAddresses() (addresses []string, err error) {
@@ -32,26 +34,35 @@ func (c *config) streamAddresses() (addresses []string, err error) {
 
 // newStreams returns the node's switch for streams, which end with ctx.
 func (c *config) newStreams(ctx context.Context, n *cluster.Node) *stream.Switch {
-	return stream.New(ctx, stream.Config{Node: n, Ask: agentAPI{n}.ask, Limits: limits.Default(), Endpoints: func() ([]string, string, error) {
-		addresses, err := c.streamAddresses()
-		if c.Bus != "" && len(addresses) == 0 {
-			err = model.Errorf(model.Conflict, "agents have no address of a node for streams, since this cluster uses an external broker: ask its operator to set --public-stream-url on the nodes")
-		}
-		return addresses, cluster.BusFingerprint(n.Local()), err
-	}})
+	return stream.New(ctx, stream.Config{
+		Node:   n,
+		Ask:    agentAPI{n}.ask,
+		Limits: limits.Default(),
+		Endpoints: func() ([]string, string, error) {
+			addresses, err := c.streamAddresses()
+			if c.Bus != "" && len(addresses) == 0 {
+				err = model.Errorf(model.Conflict, "agents have no address of a node for streams, since this cluster uses an "+
+					"external broker: ask its operator to set --public-stream-url on the nodes")
+			}
+			return addresses, cluster.BusFingerprint(n.Local()), err
+		},
+	})
 }
 
 // dialHypervisor implements provision.DriverQueries.DialHypervisor.
 func (d *duties) dialHypervisor(ctx context.Context, a *model.Agent, vncPort int) (net.Conn, error) {
-	conn, err := d.streams.Open(ctx, a, wire.StreamRequest{Purpose: wire.PurposeLibvirt, Params: model.ToJSON(wire.LibvirtParams{VNCPort: vncPort})})
+	conn, err := d.streams.Open(ctx, a, wire.StreamRequest{
+		Purpose: wire.PurposeLibvirt,
+		Params:  model.ToJSON(wire.LibvirtParams{VNCPort: vncPort}),
+	})
 	if err != nil {
 		return nil, err
 	}
 	return conn, nil
 }
 
-// serveAgents serves the port for agents, and what other nodes forward from theirs. With an external broker, the port is for
-// streams only.
+// serveAgents serves the port for agents, and what other nodes forward from theirs. With an external broker, the port
+// is for streams only.
 func (m *server) serveAgents(ctx context.Context, c *core, auth hub.Authenticator, streams *stream.Switch) {
 	n := c.cluster
 	c.serve(ctx, m, "the forwarding of streams", func() error { return streams.ServePeers(ctx, n.StreamListener()) })
@@ -63,8 +74,13 @@ func (m *server) serveAgents(ctx context.Context, c *core, auth hub.Authenticato
 	}
 	log := m.log.With("part", "hub")
 	c.hub = hub.New(hub.Config{
-		Auth: auth, Stream: streams.Accept, Organization: agentKeys{n}.organization, IsOrganization: agentKeys{n}.isOrganization,
-		ReportRepeats: time.Second, Limits: m.cfg.Connections.ofHub(openFilesLimit(), log), Log: log,
+		Auth:           auth,
+		Stream:         streams.Accept,
+		Organization:   agentKeys{n}.organization,
+		IsOrganization: agentKeys{n}.isOrganization,
+		ReportRepeats:  time.Second,
+		Limits:         m.cfg.Connections.ofHub(openFilesLimit(), log),
+		Log:            log,
 	})
 	m.metrics.gauges.hub.Store(c.hub)
 	c.serve(ctx, m, "the hub for agents", func() error { return c.hub.Serve(ctx, m.busLn, n.BusTLS()) })

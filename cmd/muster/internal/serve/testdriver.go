@@ -32,7 +32,8 @@ func DriverTestCommand() *cobra.Command {
 
 The checks create and destroy about 10 real machines, at most 2 at a time, which may cost money. They repeat
 calls, lose responses and use the power actions. Also a failed or interrupted check destroys its machines.`,
-		Example:     "  muster platform test-driver examples/drivers/lxd --image debian\n  muster platform test-driver ./cloud --image debian --settings settings.json",
+		Example: "  muster platform test-driver examples/drivers/lxd --image debian\n" +
+			"  muster platform test-driver ./cloud --image debian --settings settings.json",
 		Annotations: map[string]string{"parent": "platform"},
 		RunE: func(cmd *cobra.Command, args []string) error {
 			var ignored []string
@@ -72,14 +73,23 @@ func readDriverSettings(file string) (settings map[string]json.RawMessage, err e
 }
 
 // testDriver runs the checks until one fails.
-func testDriver(ctx context.Context, out io.Writer, d *program.Driver, image string, settings map[string]json.RawMessage) error {
+func testDriver(
+	ctx context.Context,
+	out io.Writer,
+	d *program.Driver,
+	image string,
+	settings map[string]json.RawMessage,
+) error {
 	for key := range settings {
 		if !slices.ContainsFunc(d.Defaults().Parameters, func(p model.Parameter) bool { return p.Key == key }) {
 			return usagef("--settings: the program has no parameter %q", key)
 		}
 	}
 	subject := drivertest.Subject{
-		Driver: d.Full(), Timeout: 10 * time.Minute, Forgets: true, Salt: rand.Text(),
+		Driver:  d.Full(),
+		Timeout: 10 * time.Minute,
+		Forgets: true,
+		Salt:    rand.Text(),
 		Call: func(c drivers.Call) drivers.Call {
 			c.Settings = settings
 			c.Reach = drivers.Reach{Local: true}
@@ -87,7 +97,8 @@ func testDriver(ctx context.Context, out io.Writer, d *program.Driver, image str
 		},
 		Spec: func(host string) drivers.Spec {
 			return drivers.Spec{
-				Host: "muster-test-" + host, Distribution: &drivers.Distribution{Settings: map[string]json.RawMessage{model.FlavorImage: model.ToJSON(image)}},
+				Host:         "muster-test-" + host,
+				Distribution: &drivers.Distribution{Settings: map[string]json.RawMessage{model.FlavorImage: model.ToJSON(image)}},
 				Render: func(context.Context, drivers.FileOf, string, map[string]any) ([]byte, error) {
 					return []byte("#cloud-config\n{}\n"), nil
 				},
@@ -99,12 +110,15 @@ func testDriver(ctx context.Context, out io.Writer, d *program.Driver, image str
 	} else {
 		fmt.Fprintln(out, "without discover, nothing shows whether a repeated create makes a second machine")
 	}
-	settingsCheck := drivertest.Check{Name: "settings", Run: func(t drivertest.T) {
-		_, findings := d.Check(ctx, subject.Call(drivers.Call{Key: model.NewID()}), subject.Spec("h"))
-		for _, f := range findings {
-			t.Errorf("%s", f)
-		}
-	}}
+	settingsCheck := drivertest.Check{
+		Name: "settings",
+		Run: func(t drivertest.T) {
+			_, findings := d.Check(ctx, subject.Call(drivers.Call{Key: model.NewID()}), subject.Spec("h"))
+			for _, f := range findings {
+				t.Errorf("%s", f)
+			}
+		},
+	}
 	for _, check := range slices.Concat([]drivertest.Check{settingsCheck}, subject.Checks()) {
 		t := &checkRun{ctx: ctx, out: out}
 		t.run(check)
@@ -116,7 +130,8 @@ func testDriver(ctx context.Context, out io.Writer, d *program.Driver, image str
 	return nil
 }
 
-// loseResponses returns a drivertest.Subject.Cut for a program. Queries of the status do not count, since their number varies.
+// loseResponses returns a drivertest.Subject.Cut for a program. Queries of the status do not count, since their number
+// varies.
 func loseResponses(d *program.Driver) func(n int) func() bool {
 	left := 0
 	run := d.Run

@@ -46,7 +46,9 @@ func TestWarningsAreLoggedDaily(t *testing.T) {
 		var out bytes.Buffer
 		ctx, cancel := context.WithTimeout(t.Context(), 2*day+time.Hour)
 		defer cancel()
-		logWarnings(ctx, func() []string { return []string{"the certificate expired"} }, slog.New(slog.NewTextHandler(&out, nil)))
+		logWarnings(ctx, func() []string {
+			return []string{"the certificate expired"}
+		}, slog.New(slog.NewTextHandler(&out, nil)))
 		if n := strings.Count(out.String(), "the certificate expired"); n != 3 {
 			t.Errorf("logged %d times in two days: %s", n, out.String())
 		}

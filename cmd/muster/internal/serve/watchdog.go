@@ -9,7 +9,8 @@ import (
 	"github.com/muster-hq/muster/fsm/state"
 )
 
-// probe blocks if the node, its hub or its disk hangs. It does not depend on other nodes: a restart would not bring a leader back.
+// probe blocks if the node, its hub or its disk hangs. It does not depend on other nodes: a restart would not bring a
+// leader back.
 func (m *server) probe() {
 	if !m.mu.TryLock() { // the node is joining or stopping, which have timeouts
 		return
@@ -26,7 +27,8 @@ func (m *server) probe() {
 	_, _ = os.ReadDir(m.cfg.Data)
 }
 
-// waitForAdministrator waits a short time for the first user of a new cluster, so that one can log in after systemctl start.
+// waitForAdministrator waits a short time for the first user of a new cluster, so that one can log in after systemctl
+// start.
 func (m *server) waitForAdministrator(ctx context.Context) {
 	ctx, cancel := context.WithTimeout(ctx, 30*time.Second)
 	defer cancel()

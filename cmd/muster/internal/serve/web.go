@@ -11,7 +11,8 @@ import (
 
 const uiDirHelp = "serve the web interface from this `directory`, like api/ui/static, to work on it without building"
 
-// withWeb serves the web interface at all paths that rest does not use. Programs that forgot /api still get the API's error.
+// withWeb serves the web interface at all paths that rest does not use. Programs that forgot /api still get the API's
+// error.
 func withWeb(rest http.Handler, dir string) http.Handler {
 	web := ui.Handler(dir)
 	return http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {

@@ -22,8 +22,8 @@ import (
 // certCheckEvery is how often the certificate's files are checked for changes, at most.
 const certCheckEvery = 5 * time.Second
 
-// certPair is a certificate and its key, reloaded when their files change. While the files do not match, or have a certificate
-// that clients would refuse, the previous pair stays in use. It is safe for concurrent use.
+// certPair is a certificate and its key, reloaded when their files change. While the files do not match, or have a
+// certificate that clients would refuse, the previous pair stays in use. It is safe for concurrent use.
 type certPair struct {
 	certFile, keyFile string
 	log               *slog.Logger
@@ -107,7 +107,8 @@ func (p *certPair) check() {
 	p.pair = pair
 	p.digest = digest
 	p.refusal = ""
-	p.log.Info("reloaded the certificate of the REST API", "subject", pair.Leaf.Subject.String(), "ends", pair.Leaf.NotAfter)
+	p.log.Info("reloaded the certificate of the REST API",
+		"subject", pair.Leaf.Subject.String(), "ends", pair.Leaf.NotAfter)
 	if err := checkValidity(pair, p.checked); err != nil {
 		p.log.Warn("clients refuse the new certificate of the REST API, like the previous one", "error", err)
 	}
@@ -139,11 +140,13 @@ func (p *certPair) expires() time.Time {
 		return time.Time{}
 	}
 	pair, _ := p.certificate(nil)
-	return slices.MinFunc(chainOf(pair), func(a, b *x509.Certificate) int { return a.NotAfter.Compare(b.NotAfter) }).NotAfter
+	return slices.MinFunc(chainOf(pair), func(a, b *x509.Certificate) int {
+		return a.NotAfter.Compare(b.NotAfter)
+	}).NotAfter
 }
 
-// warnings returns why new files are not used, and the problem of the first certificate in the chain that has expired, or will soon.
-// p may be nil.
+// warnings returns why new files are not used, and the problem of the first certificate in the chain that has expired,
+// or will soon. p may be nil.
 func (p *certPair) warnings() (all []string) {
 	if p == nil {
 		return nil
@@ -154,11 +157,15 @@ func (p *certPair) warnings() (all []string) {
 	refusal := p.refusal
 	p.mu.Unlock()
 	if refusal != "" {
-		all = append(all, fmt.Sprintf("--http-cert: %s is not used, and the previous certificate stays in use until the node restarts: %s", p.certFile, refusal))
+		all = append(all,
+			fmt.Sprintf("--http-cert: %s is not used, and the previous certificate stays in use until the node restarts: %s",
+				p.certFile, refusal))
 	}
 	for _, cert := range chainOf(pair) {
 		if problem := pki.ValidityProblem(cert, now); problem != "" {
-			return append(all, fmt.Sprintf("--http-cert: the certificate of %s in %s %s; put a new one there, which is used without a restart", cert.Subject, p.certFile, problem))
+			return append(all,
+				fmt.Sprintf("--http-cert: the certificate of %s in %s %s; put a new one there, which is used without a restart",
+					cert.Subject, p.certFile, problem))
 		}
 	}
 	return all
@@ -193,8 +200,8 @@ func (c config) webCertificate(log *slog.Logger) (*certPair, error) {
 	return newCertPair(c.HTTPCert, c.HTTPKey, log)
 }
 
-// passwordsInClear reports whether passwords cross the network unencrypted: the REST API serves plain HTTP to other machines, and
-// --public-url does not say that a proxy terminates TLS.
+// passwordsInClear reports whether passwords cross the network unencrypted: the REST API serves plain HTTP to other
+// machines, and --public-url does not say that a proxy terminates TLS.
 func (c config) passwordsInClear(at net.Addr) bool {
 	return c.HTTPCert == "" && !strings.HasPrefix(c.PublicURL, "https://") && !isLoopback(at.String())
 }

@@ -33,8 +33,14 @@ func writePairUntil(t *testing.T, dir, name string, end time.Time) (cert, key st
 		t.Fatal(err)
 	}
 	c := &x509.Certificate{
-		SerialNumber: big.NewInt(1), Subject: pkix.Name{CommonName: name}, NotBefore: end.Add(-2 * time.Hour), NotAfter: end,
-		IPAddresses: []net.IP{net.IPv4(127, 0, 0, 1)}, IsCA: true, BasicConstraintsValid: true, KeyUsage: x509.KeyUsageDigitalSignature | x509.KeyUsageCertSign,
+		SerialNumber:          big.NewInt(1),
+		Subject:               pkix.Name{CommonName: name},
+		NotBefore:             end.Add(-2 * time.Hour),
+		NotAfter:              end,
+		IPAddresses:           []net.IP{net.IPv4(127, 0, 0, 1)},
+		IsCA:                  true,
+		BasicConstraintsValid: true,
+		KeyUsage:              x509.KeyUsageDigitalSignature | x509.KeyUsageCertSign,
 	}
 	der, err := x509.CreateCertificate(rand.Reader, c, c, &k.PublicKey, k)
 	if err != nil {
@@ -137,7 +143,8 @@ func TestCertificateOutsideItsValidityDoesNotReplaceValidOne(t *testing.T) {
 		now = now.Add(after)
 		pair, _ := p.certificate(nil)
 		got := strings.Join(p.warnings(), "\n")
-		if pair.Leaf.Subject.CommonName != name || !p.expires().Equal(end) || !strings.Contains(got, warning) || (warning == "" && got != "") {
+		if pair.Leaf.Subject.CommonName != name || !p.expires().Equal(end) ||
+			!strings.Contains(got, warning) || (warning == "" && got != "") {
 			t.Errorf("want %s and %q, got %s until %s and %q", name, warning, pair.Leaf.Subject, p.expires(), got)
 		}
 	}
@@ -161,14 +168,17 @@ func TestCertificateAtStart(t *testing.T) {
 		{[]string{"--cors-origins", "https://a.example.org, *"}, `--cors-origins "*": give a scheme and a host each`},
 		{[]string{"--cors-origins", "https://a.example.org/x"}, "give a scheme and a host each"},
 	} {
-		if _, err := loaded(t, "", append([]string{"--name", "n1"}, c.args...)...); err == nil || !strings.Contains(err.Error(), c.want) {
+		if _, err := loaded(t, "", append([]string{"--name", "n1"}, c.args...)...); err == nil ||
+			!strings.Contains(err.Error(), c.want) {
 			t.Errorf("%v: %v", c.args, err)
 		}
 	}
-	if _, err := newCertPair(key, cert, slog.New(slog.DiscardHandler)); err == nil || !strings.Contains(err.Error(), "no certificate with its key") {
+	if _, err := newCertPair(key, cert, slog.New(slog.DiscardHandler)); err == nil ||
+		!strings.Contains(err.Error(), "no certificate with its key") {
 		t.Errorf("the two exchanged: %v", err)
 	}
-	if _, err := newCertPair(filepath.Join(dir, "absent"), key, slog.New(slog.DiscardHandler)); err == nil || !strings.Contains(err.Error(), "absent") {
+	if _, err := newCertPair(filepath.Join(dir, "absent"), key, slog.New(slog.DiscardHandler)); err == nil ||
+		!strings.Contains(err.Error(), "absent") {
 		t.Errorf("an absent file: %v", err)
 	}
 }

@@ -39,13 +39,15 @@ type Machine struct {
 	Password string
 	// Status, unless it is 0, is that of all responses.
 	Status int
-	// CutAfter, unless it is 0, counts requests down. The last one takes effect, and its connection is closed without a response.
+	// CutAfter, unless it is 0, counts requests down. The last one takes effect, and its connection is closed without a
+	// response.
 	CutAfter int
 	// Requests counts all requests.
 	Requests int
 }
 
-// FakeRedfish is a BMC with one system. Like strict real ones, it needs If-Match, and refuses resets that do not fit the power state.
+// FakeRedfish is a BMC with one system. Like strict real ones, it needs If-Match, and refuses resets that do not fit
+// the power state.
 type FakeRedfish struct {
 	*httptest.Server
 	mu      sync.Mutex
@@ -73,7 +75,10 @@ func NewFakeRedfishOn(t testing.TB, listener net.Listener) *FakeRedfish {
 // Settings returns the settings of a host with this BMC.
 func (f *FakeRedfish) Settings() map[string]string {
 	return map[string]string{
-		"power.type": "redfish", "power.address": strings.TrimPrefix(f.URL, "https://"), "power.user": User, "power.password": Password,
+		"power.type":        "redfish",
+		"power.address":     strings.TrimPrefix(f.URL, "https://"),
+		"power.user":        User,
+		"power.password":    Password,
 		"power.certificate": fmt.Sprintf("sha256:%x", sha256.Sum256(f.Certificate().Raw)),
 	}
 }
